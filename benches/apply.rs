@@ -39,7 +39,7 @@ fn main() -> Result<(), Fault> {
         let mut usual = Vec::new();
         let mut after = Vec::new();
         for _ in 0..ROUNDS {
-            let held = (load.machine.cut(), load.machine.freeze());
+            let held = (load.machine.save_point(), load.machine.freeze());
             after.push(load.entry()?);
             drop(held);
             for _ in 0..BETWEEN {

@@ -15,7 +15,8 @@ usage() {
   exit 2
 }
 
-minutes="" seed="$(date +%s)" profile=(--release)
+# As a release, but for the clients of the tests, which take longest to build and are not called here.
+minutes="" seed="$(date +%s)" profile=(--profile bench)
 while (($#)); do
   case "$1" in
     --minutes) minutes="${2:-}"; shift 2 || usage ;;

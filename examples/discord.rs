@@ -1,6 +1,6 @@
 //! A Discord bot: one replica listens at the gateway, the others stand by and resume its session.
 //!
-//! `DISCORD_TOKEN=… cargo run --example discord -- up`, with the bot's token. To be told what messages in a
+//! `DISCORD_TOKEN=… cargo run -p examples --example discord -- up`, with the bot's token. To be told what messages in a
 //! server say, it needs the *message content intent*, granted in Discord's developer portal.
 //! `DISCORD_API` names another server than Discord's own.
 

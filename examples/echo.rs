@@ -1,6 +1,6 @@
 //! The smallest bot: one process, in memory, no port. It answers three lines and ends.
 //!
-//! `cargo run --example echo --features test-util`
+//! `cargo run -p examples --example echo`
 
 use botmesh::bot::{Bot, Result, Route};
 use botmesh::testing::ScriptedProvider;

@@ -4,7 +4,7 @@
 //! export EMAIL_ADDRESS=shop@example.org
 //! export EMAIL_IMAP=tls://shop:PASSWORD@imap.example.org:993
 //! export EMAIL_SMTP=starttls://shop:PASSWORD@smtp.example.org:587
-//! cargo run --example email -- up
+//! cargo run -p examples --example email -- up
 //! ```
 //!
 //! It answers what arrives from its first start on; what is in the inbox already stays as it is.

@@ -1,6 +1,6 @@
 //! Books a table in three questions: the bot of `docs/guide/first-bot.md`, with its tests.
 //!
-//! `cargo run --example first_bot -- up`, then say `book` in the page it prints.
+//! `cargo run -p examples --example first_bot -- up`, then say `book` in the page it prints.
 
 use botmesh::bot::{BotBuilder, Convo, Flow, FlowId, Next, Result, Route};
 use botmesh::steps;

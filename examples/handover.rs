@@ -2,7 +2,7 @@
 //! conversation of one piece cannot be and its user is told, a timer of the dead replica stays
 //! silent. Two replicas share a hub and a clock that is moved by hand; no port, no disk.
 //!
-//! `cargo run --example handover --features test-util`
+//! `cargo run -p examples --example handover`
 
 use std::time::Duration;
 

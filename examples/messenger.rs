@@ -3,7 +3,7 @@
 //! ```sh
 //! export META_APP_SECRET=… META_VERIFY_TOKEN=…
 //! export PAGE_ID=… PAGE_TOKEN=… INSTAGRAM_ID=… INSTAGRAM_TOKEN=…
-//! cargo run --example messenger -- up
+//! cargo run -p examples --example messenger -- up
 //! ```
 //!
 //! Meta posts to `/webhooks/messenger` and `/webhooks/instagram` of the public listeners. `META_API`

@@ -1,7 +1,7 @@
 //! A bot inside an axum application that has routes of its own: the bot's webhook nests below
 //! `/bot`, and no port is bound but the application's.
 //!
-//! `cargo run --example mount_in_axum`
+//! `cargo run -p examples --example mount_in_axum`
 
 use std::net::SocketAddr;
 

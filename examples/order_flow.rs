@@ -1,7 +1,7 @@
 //! A flow of four questions whose replica dies in the middle: another one goes on at the right
 //! question, with the state intact. Two replicas share a hub in this process; no port, no disk.
 //!
-//! `cargo run --example order_flow --features test-util`
+//! `cargo run -p examples --example order_flow`
 
 use std::time::Duration;
 

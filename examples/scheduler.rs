@@ -1,6 +1,6 @@
 //! Two replicas of a bot and their jobs, offline, on a clock that is moved by hand. It ends by itself.
 //!
-//! `cargo run --example scheduler --features test-util`
+//! `cargo run -p examples --example scheduler`
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! A bot of your own with everything the `botmesh` binary can do: `up`, `run`, `join`, `status`, …
 //! Six questions; the one about a pet waits two seconds and then asks again in other words.
 //!
-//! `cargo run --example survey -- up`, then say `survey` in the page it prints.
+//! `cargo run -p examples --example survey -- up`, then say `survey` in the page it prints.
 
 use std::time::Duration;
 

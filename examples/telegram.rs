@@ -1,6 +1,6 @@
 //! A Telegram bot: one replica polls, the others stand by and go on where it stopped.
 //!
-//! `TELEGRAM_TOKEN=… cargo run --example telegram -- up`, with the token that @BotFather gives.
+//! `TELEGRAM_TOKEN=… cargo run -p examples --example telegram -- up`, with the token that @BotFather gives.
 //! `TELEGRAM_API` names another server than Telegram's own.
 
 use std::process::ExitCode;

@@ -1,7 +1,7 @@
 //! Three nodes and three replicas of a bot, embedded by the library: a conversation begins on one,
 //! that one is lost, and it goes on at another with what it knows.
 //!
-//! One process here, for a short program; three in earnest. `cargo run --example three_nodes`
+//! One process here, for a short program; three in earnest. `cargo run -p examples --example three_nodes`
 
 use std::time::Duration;
 

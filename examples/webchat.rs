@@ -1,7 +1,7 @@
 //! A chat page of one's own: what the page in the browser does, done by hand. It posts a message, and
 //! its stream goes on after the last reply it showed, at whichever node.
 //!
-//! `cargo run --example webchat`; with `-- --stay` it goes on until Ctrl-C, to be looked at in a
+//! `cargo run -p examples --example webchat`; with `-- --stay` it goes on until Ctrl-C, to be looked at in a
 //! browser.
 
 use std::time::Duration;

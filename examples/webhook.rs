@@ -1,5 +1,5 @@
 //! A bot that another program talks to by webhooks: signed, in that program's own JSON, and with the
-//! replies posted back. `cargo run --example webhook`
+//! replies posted back. `cargo run -p examples --example webhook`
 
 use std::time::Duration;
 

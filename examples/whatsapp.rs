@@ -5,7 +5,7 @@
 //! export META_VERIFY_TOKEN=…        # of your choice; entered beside the webhook's address
 //! export WHATSAPP_NUMBER_ID=…       # the id of the phone number, not the number
 //! export WHATSAPP_TOKEN=…           # an access token that may send for it
-//! cargo run --example whatsapp -- up
+//! cargo run -p examples --example whatsapp -- up
 //! ```
 //!
 //! Meta posts to `https://YOUR.HOST/webhooks/whatsapp`; let your proxy pass that on to the nodes' public

@@ -166,16 +166,26 @@ pub fn seal_raw(kind: Kind, payload: &[u8]) -> Vec<u8> {
 /// Begins an envelope whose payload the caller appends; [`finish`] completes it.
 pub(crate) fn begin(kind: Kind, payload_hint: usize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEADER_BYTES + payload_hint);
+    begin_onto(kind, &mut bytes);
+    bytes
+}
+
+/// As [`begin`], behind what is there; [`stamp`] completes it.
+pub(crate) fn begin_onto(kind: Kind, bytes: &mut Vec<u8>) {
     bytes.extend_from_slice(&MAGIC);
     bytes.extend_from_slice(&[FORMAT, kind as u8, 0, 0, 0, 0]);
-    bytes
 }
 
 /// Completes what [`begin`] began.
 pub(crate) fn finish(mut bytes: Vec<u8>) -> Vec<u8> {
-    let crc = checksum(&bytes);
-    bytes[4..8].copy_from_slice(&crc.to_le_bytes());
+    stamp(&mut bytes);
     bytes
+}
+
+/// Completes an envelope in its place: these are its bytes, from the first to the last.
+pub(crate) fn stamp(envelope: &mut [u8]) {
+    let crc = checksum(envelope);
+    envelope[4..8].copy_from_slice(&crc.to_le_bytes());
 }
 
 /// Appends a value's bare encoding.

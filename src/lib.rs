@@ -31,6 +31,8 @@
 //! | [`store`] | rows, checkpoints, locks, journal: the trait and its backends |
 //! | [`coordinator`] | sessions, turns, leads: the trait and its backends |
 //! | [`http`] | the public and the cluster listener |
+//! | [`remote`] | a group in other processes, for a bot without a node |
+//! | [`tls`] | encrypted links between nodes |
 //! | [`supervise`] | the parent process that reports deaths |
 
 pub mod bot;
@@ -43,18 +45,20 @@ pub mod codec;
 pub mod config;
 pub mod content;
 pub mod coordinator;
+mod env;
 #[doc(hidden)]
 pub mod group;
 pub mod http;
 #[doc(hidden)]
 pub mod machine;
-mod outside;
 pub mod provider;
 pub mod raft;
+pub mod remote;
 pub mod store;
 pub mod supervise;
 #[cfg(feature = "test-util")]
 pub mod testing;
+pub mod tls;
 pub mod types;
 mod watch;
 
@@ -71,8 +75,12 @@ mod manual {
     mod conversations {}
     #[doc = include_str!("../docs/guide/messages.md")]
     mod messages {}
+    #[doc = include_str!("../docs/guide/people.md")]
+    mod people {}
     #[doc = include_str!("../docs/guide/providers.md")]
     mod providers {}
+    #[doc = include_str!("../docs/guide/remote.md")]
+    mod remote {}
     #[doc = include_str!("../docs/guide/testing.md")]
     mod testing {}
     #[doc = include_str!("../docs/guide/errors.md")]

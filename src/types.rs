@@ -281,7 +281,7 @@ pub struct ProcessToken(pub u128);
 impl ProcessToken {
     /// One that no process ever had.
     pub fn random() -> Self {
-        Self(crate::outside::uuid().as_u128())
+        Self(crate::env::uuid().as_u128())
     }
 }
 
@@ -321,7 +321,7 @@ pub struct ReplicaId(pub String);
 impl ReplicaId {
     /// A random UUID.
     pub fn random() -> Self {
-        Self(crate::outside::uuid().to_string())
+        Self(crate::env::uuid().to_string())
     }
 }
 
@@ -397,4 +397,13 @@ impl RowKey {
     pub fn new(table: Table, key: impl Into<String>) -> Self {
         Self { table, key: key.into() }
     }
+}
+
+/// A chat as logs show it above `debug`: who reads them need not learn who talks to a bot, and can still tell
+/// one chat from another. The first eight digits of the SHA-256 of its key.
+pub(crate) fn hidden(chat: &str) -> String {
+    use sha2::{Digest, Sha256};
+    let digits: String =
+        Sha256::digest(chat).iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+    format!("#{digits}")
 }

@@ -10,6 +10,8 @@ mod bot {
     pub mod discord_api;
     #[path = "../support/discord_rest.rs"]
     mod discord_rest;
+    #[path = "../support/forms.rs"]
+    pub mod forms;
     #[path = "../support/graph_api.rs"]
     pub mod graph_api;
     #[path = "../support/mail.rs"]
@@ -33,6 +35,8 @@ mod bot {
     mod durability;
     mod email;
     mod events;
+    mod files;
+    mod gestures;
     mod handover;
     mod jobs;
     mod kept;
@@ -41,8 +45,12 @@ mod bot {
     mod messages;
     mod meta;
     mod meta_client;
+    mod meta_people;
     mod odd_mail;
     mod order_flow;
+    mod outreach;
+    mod people;
+    mod platform_faults;
     mod questions;
     mod rekey;
     mod sends;
@@ -50,8 +58,11 @@ mod bot {
     mod suspend;
     mod telegram;
     mod transports;
+    mod undisturbed;
+    mod upgrade;
     mod webhook;
     mod whatsapp_web;
+    mod whatsapp_web_content;
     mod whatsapp_web_journal;
     mod whatsapp_web_storage;
 }

@@ -22,6 +22,9 @@ mod discord_api;
 #[path = "support/discord_rest.rs"]
 mod discord_rest;
 #[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
+#[path = "support/forms.rs"]
+mod forms;
+#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
 #[path = "support/graph_api.rs"]
 mod graph_api;
 #[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
@@ -32,6 +35,14 @@ mod mail;
 mod smtp;
 #[path = "examples/transports.rs"]
 mod transports;
+
+// The bots of the guide, for the tests that are a part of them.
+#[allow(dead_code, reason = "its `main` is the program")]
+#[path = "../examples/first_bot.rs"]
+mod first_bot;
+#[allow(dead_code, reason = "its `main` is the program")]
+#[path = "../examples/restaurant.rs"]
+mod restaurant;
 
 /// The program of an example.
 fn program(name: &str) -> PathBuf {
@@ -319,14 +330,60 @@ fn messenger_and_instagram_share_a_bot() {
     node.stop();
 }
 
+/// One bot, two platforms, both from the configuration file.
 #[test]
-fn the_guide_shows_the_first_bot_as_it_is() {
+fn the_restaurant_answers_on_telegram_and_whatsapp() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let (api, graph) = runtime
+        .block_on(async { (bot_api::BotApi::start().await, graph_api::GraphApi::start().await) });
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("botmesh.toml");
+    let providers = format!(
+        "[providers.telegram]\ntoken = {:?}\nbase_url = {:?}\n[providers.whatsapp]\napp_secret = \"app secret\"\n\
+         verify_token = \"v\"\naccount = \"1055\"\naccess_token = \"token\"\nbase_url = {:?}\n",
+        bot_api::TOKEN,
+        api.url,
+        graph.url
+    );
+    std::fs::write(&file, providers).unwrap();
+    let file = file.display().to_string();
+    let node =
+        Node::start("restaurant", &[("BOTMESH_CONFIG", &file), ("STAFF_CHAT", "telegram:9")]);
+    api.says(7, "Book");
+    until("Telegram shows days as buttons", || !api.calls().is_empty());
+    let asked = &api.calls()[0].1;
+    assert_eq!(asked["text"], "Which day?");
+    assert_eq!(asked["reply_markup"]["inline_keyboard"].as_array().unwrap().len(), 3, "{asked}");
+    let message = json!({
+        "id": "wamid.1", "from": "491", "timestamp": "1700000000", "type": "text",
+        "text": { "body": "a person, please" },
+    });
+    let value = json!({
+        "messaging_product": "whatsapp", "metadata": { "phone_number_id": "1055" },
+        "contacts": [{ "wa_id": "491", "profile": { "name": "Ann" } }], "messages": [message],
+    });
+    let change = json!({ "field": "messages", "value": value });
+    let entry = json!({ "id": "waba", "changes": [change] });
+    let (body, signature) =
+        signed(&json!({ "object": "whatsapp_business_account", "entry": [entry] }));
+    assert_eq!(node.post("whatsapp", &body, &signature), 200);
+    until("WhatsApp shows two buttons", || !graph.calls().is_empty());
+    let shown = &graph.calls()[0].body;
+    assert_eq!(shown["interactive"]["action"]["buttons"][0]["reply"]["title"], "Book", "{shown}");
+    node.stop();
+}
+
+#[test]
+fn the_guide_shows_the_first_bots_as_they_are() {
     let guide = include_str!("../docs/guide/first-bot.md");
-    let code = include_str!("../examples/first_bot.rs");
+    let code = concat!(
+        include_str!("../examples/first_bot.rs"),
+        include_str!("../examples/restaurant.rs")
+    );
     let blocks: Vec<&str> =
         guide.split("```rust\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
     assert!(blocks.len() >= 3, "the page was not read");
     for block in blocks {
-        assert!(code.contains(block), "examples/first_bot.rs does not hold this:\n{block}");
+        assert!(code.contains(block), "neither example holds this:\n{block}");
     }
 }

@@ -109,6 +109,13 @@ async fn case_r15_a_leader_whose_disk_fills_hands_over_and_heals_without_a_resta
         })
         .await;
     assert!(refused.contains("nearly full"), "{refused}");
+    // Whoever asks whether another may stop does not count it.
+    for seen_by in [0, 1] {
+        let status = cluster.status(seen_by).await.unwrap();
+        let nodes = status["nodes"].as_array().unwrap();
+        let full = nodes.iter().find(|node| node["name"] == "n1").unwrap();
+        assert_eq!(full["reachable"], false, "{status}");
+    }
 
     fs::remove_file(junk).unwrap();
     until("n1 has caught up", 30 * SECOND, async || has(&first, 299).await.then_some(())).await;

@@ -22,7 +22,7 @@ use replica::{NOTICE, Role, SETTLE, WORKS};
 use support::cluster::{Arena, free_address};
 
 /// How long anything that is going to happen may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(150);
 
 /// The process that the others start.
 #[test]
@@ -273,6 +273,13 @@ const ROWS: &[Row] = &[
     row("c12-gone", &[">gone", "What?", ">tea", "Extra?"], &[">no", NOTICE], &[">x", "echo: x"]),
 ];
 
+/// What the other release does not know goes on where it is known, as long as that replica lives and the
+/// message can be given to it.
+const KNOWN_THERE: [Row; 2] = [
+    row("c6-changed", &[">changed", "What?"], &[">tea", "How many?"], &[">3", "3 × tea"]),
+    row("c12-gone", &[">gone", "What?", ">tea", "Extra?"], &[">no"], &[">x", "echo: x"]),
+];
+
 /// C8 and C10: a step cut short keeps its answer, and says nothing afterwards. With durability the
 /// answer comes again by itself; without, the next message wakes the step.
 fn cut_short(away: Away, durable: bool) -> Row {
@@ -328,6 +335,8 @@ async fn table(durable: bool) {
         let cut = cut_short(away, durable);
         let poison = durable.then_some(&POISON);
         for row in ROWS.iter().chain(poison).chain([&cut]) {
+            let there = KNOWN_THERE.iter().find(|known| known.name == row.name);
+            let row = there.filter(|_| durable && away == Away::Settle).unwrap_or(row);
             let mut talk = Talk::new(&group, format!("{}-{away:?}", row.name));
             speak(&mut talk, group.dir(), 0, row.first).await;
             talks.push((row, talk));

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::json;
 
-use support::cluster::{Arena, Cluster, Options};
+use support::cluster::{Arena, Cluster, Options, free_address};
 use support::demo::Demo;
 use support::session::Prefix;
 
@@ -159,7 +159,8 @@ async fn k3_a_damaged_founder_rejoins_as_new_and_founds_no_group_meanwhile() {
     })
     .await;
     let status = cluster.status(0).await.unwrap();
-    assert!(status["cluster_id"].is_null() && status["node_id"].is_null(), "{status}");
+    assert_eq!(status["cluster_id"], group);
+    assert!(status["node_id"].is_null(), "{status}");
 
     for other in [1, 2] {
         cluster.nodes[other].start(&[]);
@@ -258,6 +259,12 @@ async fn case_r6_three_that_expect_each_other_found_one_group_whenever_they_star
         cluster.wait_ready(index).await;
         groups.insert(cluster.status(index).await.unwrap()["cluster_id"].to_string());
     }
+    // So is one that has moved since the flags were written down.
+    cluster.nodes[1].kill();
+    cluster.nodes[1].cluster = free_address();
+    cluster.nodes[1].start(&flags);
+    cluster.wait_ready(1).await;
+    groups.insert(cluster.status(1).await.unwrap()["cluster_id"].to_string());
     assert_eq!(groups.len(), 1, "{groups:?}");
 }
 
@@ -415,8 +422,22 @@ async fn m5_a_directory_of_a_newer_version_is_refused_and_left_alone() {
 /// once and in order.
 #[tokio::test(flavor = "multi_thread")]
 async fn case_o2_a_rolling_deploy_under_load_loses_doubles_and_reorders_nothing() {
+    deploys_under_load(Options::nodes(3)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn m5_a_group_of_the_release_is_upgraded_node_by_node_under_load() {
+    let Some(released) = std::env::var_os("TEST_RELEASED_BINARY") else {
+        return eprintln!("SKIPPED: TEST_RELEASED_BINARY does not name the released program");
+    };
+    deploys_under_load(Options::nodes(3).program(released.into())).await;
+}
+
+/// Starts a group, and then the binary under test in the place of each node.
+async fn deploys_under_load(options: Options) {
     const USERS: usize = 6;
-    let mut cluster = Cluster::start(Options::nodes(3)).await;
+    let is_upgrade = options.program.is_some();
+    let mut cluster = Cluster::start(options).await;
     let demo = Demo::new(cluster.public());
     let stop = Arc::new(AtomicBool::new(false));
     let answered = Arc::new(AtomicUsize::new(0));
@@ -453,7 +474,11 @@ async fn case_o2_a_rolling_deploy_under_load_loses_doubles_and_reorders_nothing(
         let status = cluster.nodes[index].wait_ended(PATIENCE).await;
         assert!(status.success(), "n{} ended with {status}", index + 1);
         more(answered.load(Ordering::Relaxed) + 4 * USERS).await;
+        cluster.nodes[index].upgrade();
         cluster.restart(index).await;
+        if is_upgrade {
+            cluster.states_are_equal().await;
+        }
         more(answered.load(Ordering::Relaxed) + 4 * USERS).await;
     }
     stop.store(true, Ordering::Relaxed);
@@ -469,4 +494,17 @@ async fn case_o2_a_rolling_deploy_under_load_loses_doubles_and_reorders_nothing(
         assert!(from == 0 || heard.len() == 1_000, "{chat}: only {} are listed", heard.len());
     }
     cluster.states_are_equal().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn k3_a_node_that_was_taken_out_is_not_taken_in_at_another_address() {
+    let mut cluster = Cluster::start(Options::nodes(3)).await;
+    let old = cluster.node_id(2).await;
+    cluster.nodes[2].kill();
+    cluster.let_go(0, old).await;
+    cluster.nodes[2].cluster = free_address();
+    cluster.nodes[2].start(&[]);
+    until("it to be told", || cluster.nodes[2].printed().contains("taken out of the group")).await;
+    let nodes = cluster.status(0).await.unwrap()["nodes"].clone();
+    assert_eq!(nodes.as_array().unwrap().len(), 2, "{nodes}");
 }

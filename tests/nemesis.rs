@@ -11,11 +11,21 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
+#[path = "support/bot_api.rs"]
+#[allow(dead_code, reason = "the platform is the people's; much else of it is for other tests")]
+#[allow(unreachable_pub, reason = "a module of a test binary has nobody to be reachable for")]
+mod bot_api;
+#[path = "support/forms.rs"]
+#[allow(dead_code, reason = "the people send no files")]
+#[allow(unreachable_pub, reason = "a module of a test binary has nobody to be reachable for")]
+mod forms;
 mod support;
 mod nemesis {
+    pub(crate) mod lives;
     pub(crate) mod load;
     pub(crate) mod overload;
     pub(crate) mod plan;
+    pub(crate) mod platform;
     pub(crate) mod strike;
 }
 
@@ -63,13 +73,22 @@ fn summary(seed: u64, took: Duration, done: &Done, seen: &mut Seen) {
             times.len()
         );
     }
-    let Seen { messages, chats, histories, calls, unknown, turns, violations, waits } = seen;
+    let Seen { messages, chats, histories, calls, unknown, turns, violations, waits, .. } = seen;
     println!("  {messages} messages in {chats} chats, each answered once and in order");
     println!(
         "  a user waited {:.2?} (p50), {:.2?} (p99), {:.2?} (max)",
         percentile(waits, 0.5),
         percentile(waits, 0.99),
         percentile(waits, 1.0)
+    );
+    println!(
+        "  {} messages on the platform, answered in order, {} answers again after a death; waited {:.2?} \
+         (p50), {:.2?} (p99), {:.2?} (max)",
+        seen.platform_messages,
+        seen.doubled,
+        percentile(&mut seen.heard, 0.5),
+        percentile(&mut seen.heard, 0.99),
+        percentile(&mut seen.heard, 1.0)
     );
     println!("  {histories} histories of {calls} calls ({unknown} unknown), {turns} turns");
     println!("  {} violations", violations.len());
@@ -94,6 +113,7 @@ async fn b1_e2_g1_k6_the_group_keeps_its_word_whatever_fails() {
     let doors = Doors {
         demo: Demo::new(nemesis.cluster.public().impatient(ATTEMPT)),
         api: nemesis.cluster.api().impatient(ATTEMPT),
+        platform: nemesis.platform.clone(),
     };
     let mut load = Load::start(&doors, seed, USERS, PROGRAMS);
     let began = Instant::now();
@@ -106,11 +126,14 @@ async fn b1_e2_g1_k6_the_group_keeps_its_word_whatever_fails() {
             break;
         }
         tokio::time::sleep(fault.calm).await;
-        let at = began.elapsed();
+        let (at, doubled) = (began.elapsed(), load.doubled());
         println!("{at:>8.1?}  {fault:?}");
         let took = nemesis.strike(&fault).await;
         println!("{:>8.1?}  all serve again after {took:.2?}", began.elapsed());
         load.all_are_answered(Instant::now() - took + ANSWERED_AGAIN).await;
+        // No process died, so nothing was in doubt.
+        let strict = fault.kind == Kind::PlatformFails;
+        assert!(!strict || load.doubled() == doubled, "what the platform refused came twice");
         done.entry(fault.kind).or_default().push(took);
         load.check();
     }

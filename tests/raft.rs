@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod raft {
+    mod append_stream;
+    mod backup;
     mod basics;
     mod behind;
     mod bounds;
@@ -10,6 +12,7 @@ mod raft {
     mod election;
     mod endings;
     mod faults;
+    mod files;
     mod members;
     mod sticky;
     mod versions;

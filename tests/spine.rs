@@ -6,8 +6,26 @@
 
 mod support;
 
+#[path = "spine/backup.rs"]
+mod backup;
+#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
+#[path = "support/bot_api.rs"]
+mod bot_api;
+#[path = "spine/deploy.rs"]
+mod deploy;
+#[path = "spine/edges.rs"]
+mod edges;
+#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
+#[path = "support/forms.rs"]
+mod forms;
+#[path = "spine/operate.rs"]
+mod operate;
+#[path = "spine/pieces.rs"]
+mod pieces;
 #[path = "spine/resent.rs"]
 mod resent;
+#[path = "spine/stops.rs"]
+mod stops;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -394,6 +412,28 @@ async fn c1_an_order_goes_on_wherever_in_it_its_process_is_killed() {
         assert_eq!(answered.len(), replies.len(), "{replies:?}");
         cluster.restart(killed.unwrap()).await;
         cluster.wait_settled().await;
+    }
+}
+
+/// A picture is said by a process that dies right after, and any other shows it.
+#[tokio::test(flavor = "multi_thread")]
+async fn o1_a_picture_outlives_the_process_that_said_it() {
+    let mut cluster = Cluster::start(Options::nodes(3)).await;
+    let demo = Demo::new(cluster.public());
+    demo.post(0, "m1", "ann", "/menu").await;
+    let reply = demo.answer_to(0, "m1", "ann", SECOND * 30).await;
+    assert_eq!(reply.text, "Our menu");
+    let url = |node: usize, path: &str| {
+        format!("{}/webhooks/demo/{path}", cluster.nodes[node].public_base())
+    };
+    let urls = [1, 2].map(|node| (url(node, "replies?chat=ann"), url(node, "")));
+    cluster.nodes[0].kill();
+    for (replies, base) in urls {
+        let said: serde_json::Value = reqwest::get(replies).await.unwrap().json().await.unwrap();
+        let path = said[0]["media"]["url"].as_str().unwrap().to_owned();
+        assert!(path.starts_with("files/") && said[0]["buttons"][0]["id"] == "order", "{said}");
+        let picture = reqwest::get(base + &path).await.unwrap().bytes().await.unwrap();
+        assert_eq!(&picture[..], include_bytes!("../src/cli/menu.png"));
     }
 }
 

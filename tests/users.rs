@@ -179,7 +179,8 @@ async fn unrest(up: Arc<Up>, over: Arc<AtomicBool>) -> (u32, u32) {
         }
         let node = rand::rng().random_range(1..=3);
         let Some(pid) = up.pid(node) else { continue };
-        let hard = rand::rng().random_bool(0.6);
+        // The first is killed in any case: a run that only stops them would show nothing.
+        let hard = killed == 0 || rand::rng().random_bool(0.6);
         if kill_process(pid, if hard { Signal::KILL } else { Signal::TERM }).is_ok() {
             *(if hard { &mut killed } else { &mut stopped }) += 1;
         }

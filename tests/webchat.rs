@@ -7,6 +7,11 @@
 
 mod support;
 
+#[path = "webchat/console.rs"]
+mod console;
+#[path = "webchat/mounted.rs"]
+mod mounted;
+
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -221,6 +226,13 @@ async fn d4_the_page_goes_on_at_another_node_when_its_own_is_killed() {
     page.refresh().await.unwrap();
     reply(&page, 5).await;
     assert_eq!(shown(&page).await, expected);
+
+    // A picture that the group keeps is drawn.
+    say(&page, "/menu").await;
+    reply(&page, 6).await;
+    let width = "const image = document.querySelector('#log img'); \
+                 return image.decode().then(() => image.naturalWidth);";
+    assert!(page.execute(width, vec![]).await.unwrap().as_u64() > Some(0));
     page.close().await.unwrap();
 }
 

@@ -9,34 +9,38 @@ use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
 use super::Bot;
+use super::activity::Activity;
 use super::context::Ctx;
 use super::conversation::convo::Convo;
 use super::conversation::flow::{AnyFlow, Flow};
 use super::conversation::flow_id::{FlowId, State};
 use super::conversation::script::Dialogue;
-use super::coordination::Coordination;
+use super::coordination::{Coordination, STOP_WITHIN};
 use super::delivery::intake::Intake;
 use super::delivery::send_state::Sender;
-use super::error::{BuildError, Fault, Result};
+use super::error::{BuildError, Fault, Result, RuntimeError};
 use super::events::Emitter;
 use super::handler::{AnyHandler, Cloned, Handler};
 use super::handover::Handover;
 use super::hooks::{AnyHook, ClonedHook, Hook, Pass};
 use super::options::{Durability, OnUnknown, ProviderSession};
+use super::people::access::{Access, Gate};
+use super::people::{Switches, history};
 use super::route::{Route, Routes};
-use super::runtime::Runtime;
+use super::runtime::drain::Drain;
 use super::runtime::interrupted::Apart;
 use super::runtime::live_chats::LiveChats;
 use super::runtime::services::Services;
-use super::runtime::services::{Phase, TURNS_AT_ONCE_MAX};
+use super::runtime::services::{PAUSES_AT_ONCE_MAX, Phase, TURNS_AT_ONCE_MAX};
 use super::runtime::step_timer::StepTimer;
+use super::runtime::{RetryIf, Runtime};
 use super::schedule::Scheduled;
 use super::schedule::job::Job;
 use super::schedule::tick::{AnyJobHandler, JobHandler, Tick};
 use crate::clock::SystemClock;
 use crate::content::Content;
 use crate::coordinator::{Coordinator, CoordinatorOptions, MemoryCoordinator, Pulse, Sticky};
-use crate::group::{Limits, MemoryHub};
+use crate::group::MemoryHub;
 use crate::provider::Provider;
 use crate::store::{Feature, Store};
 use crate::watch;
@@ -56,6 +60,9 @@ pub struct BotBuilder {
     scheduler: Option<Arc<dyn Coordinator>>,
     on_unknown: OnUnknown,
     say_on_failure: Option<Content>,
+    retry_if: Option<RetryIf>,
+    access: Option<Access>,
+    remembered: usize,
 }
 
 impl fmt::Debug for BotBuilder {
@@ -200,6 +207,47 @@ impl BotBuilder {
         self
     }
 
+    /// Which messages are handled again after their handler or step failed, by the error and the number of the
+    /// attempt, from 1 (default: all, five times in 40 s). One that is not is given up at once, as one whose
+    /// attempts are over: it becomes a dead letter.
+    ///
+    /// ```
+    /// use botmesh::bot::{Bot, RuntimeError};
+    ///
+    /// // What does not parse now will not parse in a minute.
+    /// let hopeless = |error: &RuntimeError| error.to_string().contains("not a number");
+    /// let bot = Bot::builder().retry_if(move |error, attempt| attempt < 3 && !hopeless(error));
+    /// ```
+    pub fn retry_if(
+        mut self,
+        again: impl Fn(&RuntimeError, u32) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.retry_if = Some(Box::new(again));
+        self
+    }
+
+    /// Who may talk to the bot, and how much. Without it, everybody.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use botmesh::bot::{Access, Bot};
+    ///
+    /// let access = Access::everybody().limit(20, Duration::from_secs(60)).say_on_limit("Slowly, please.");
+    /// let bot = Bot::builder().access(access);
+    /// ```
+    pub fn access(mut self, access: Access) -> Self {
+        self.access = Some(access);
+        self
+    }
+
+    /// Remembers the last so many messages of each chat, the bot's own among them, 100 at most:
+    /// [`Ctx::history`] has them.
+    pub fn remember(mut self, messages: usize) -> Self {
+        self.remembered = messages.min(history::MESSAGES_MAX);
+        self
+    }
+
     /// By whose sessions durable jobs are claimed, where it is not the coordinator of the chats: one
     /// with a longer lease, say, for a replica that may freeze. It is opened and closed with the
     /// bot, and belongs to the store's group and prefix.
@@ -233,8 +281,16 @@ impl BotBuilder {
                 "the store has no compare-and-set checkpoints: they are fenced locally only"
             );
         }
+        let routes = Routes::new(self.routes);
+        let people = Switches {
+            access: self.access.is_some(),
+            person: routes.with_person().is_some(),
+            history: self.remembered,
+        };
+        let drain = Drain::new(providers.keys());
         let services = Services {
-            flow_names: flows.keys().copied().collect(),
+            people,
+            flows: flows.iter().map(|(name, flow)| (*name, flow.plan.version)).collect(),
             begin_turn: OnceLock::new(),
             platforms: providers.iter().map(|(id, one)| (id.clone(), one.platform())).collect(),
             providers,
@@ -246,32 +302,38 @@ impl BotBuilder {
             durable: carriers.durable,
             fenced_store: carriers.fenced_store,
             turn_wait: carriers.turn_wait,
-            settle: carriers.settle,
+            step_timeout: carriers.step_timeout,
+            stop_within: carriers.stop_within,
             sticky: carriers.sticky,
             on_unknown: self.on_unknown,
             leads: watch::channel(BTreeMap::new()).0,
             connected: watch::channel(BTreeMap::new()).0,
             retained_leads: parking_lot::Mutex::default(),
             events: Emitter::new(),
+            activity: Activity::default(),
             chats: LiveChats::default(),
             intake: Intake::new(),
             pulse: Pulse::default(),
             sender: Sender::default(),
             phase: watch::channel(Phase::Open).0,
+            drain,
             closing: tokio::sync::watch::channel(false).0,
             turns: Arc::new(Semaphore::new(TURNS_AT_ONCE_MAX)),
+            pauses: Semaphore::new(PAUSES_AT_ONCE_MAX),
             tasks: TaskTracker::new(),
         };
         let runtime = Runtime {
             services: Arc::new(services),
             jobs,
-            routes: Routes::new(self.routes),
+            routes,
+            gate: self.access.map(Gate::new),
             hooks: self.hooks,
             flows,
             conversation_timeout: self.conversation_timeout,
             say_on_failure: self.say_on_failure,
+            retry_if: self.retry_if,
             handover: carriers.handover,
-            watch: StepTimer::new(carriers.settle),
+            watch: StepTimer::new(carriers.step_timeout),
             apart: Apart::default(),
         };
         Ok(Bot::new(runtime, carriers.provider_session, carriers.provider_down))
@@ -379,7 +441,8 @@ impl BotBuilder {
         let timeout = self.conversation_timeout.unwrap_or(Duration::MAX);
         for (option, given) in [
             ("turn_wait", coordination.turn_wait),
-            ("settle", coordination.settle),
+            ("settle", coordination.step_timeout),
+            ("stop_within", coordination.stop_within),
             ("handover.ttl", ttl),
             ("conversation_timeout", timeout),
         ] {
@@ -411,7 +474,8 @@ impl BotBuilder {
             store,
             coordinator,
             turn_wait: coordination.turn_wait,
-            settle: coordination.settle,
+            step_timeout: coordination.step_timeout,
+            stop_within: coordination.stop_within,
             sticky: coordination.sticky,
             handover: coordination.handover.clone(),
             provider_session: coordination.provider_session,
@@ -420,17 +484,12 @@ impl BotBuilder {
     }
 }
 
-/// LiveChats a private hub remembers the last holder of; past it the least recently used forget what
-/// conversation they had in memory.
-const PRIVATE_CHATS_MAX: u32 = 1_000_000;
-
 impl Carriers {
     /// One process (guarantee A1): turns by a hub of its own. It is durable in the sense that one commit
     /// ends a turn, though nothing survives the process. A store of the user's own cannot judge
     /// that hub's fences; it is written under the local check and compare-and-set alone.
     fn private(store: Option<Arc<dyn Store>>) -> Self {
-        let limits = Limits { idle_keys_max: PRIVATE_CHATS_MAX, ..Limits::default() };
-        let hub = MemoryHub::with_limits(limits);
+        let hub = MemoryHub::new();
         let prefix = store.as_ref().map_or_else(MemoryHub::default_prefix, |s| s.prefix().clone());
         let own = store.is_none();
         let store = store.unwrap_or_else(|| Arc::new(hub.store(prefix.clone())));
@@ -441,7 +500,8 @@ impl Carriers {
             durable: own,
             fenced_store: own,
             turn_wait: Duration::from_secs(120),
-            settle: Duration::from_secs(60),
+            step_timeout: Duration::from_secs(60),
+            stop_within: STOP_WITHIN,
             // Nobody else is there, and a turn costs no commit.
             sticky: None,
             handover: Handover::default(),
@@ -458,7 +518,8 @@ pub(crate) struct Carriers {
     pub(crate) durable: bool,
     pub(crate) fenced_store: bool,
     pub(crate) turn_wait: Duration,
-    pub(crate) settle: Duration,
+    pub(crate) step_timeout: Duration,
+    pub(crate) stop_within: Duration,
     pub(crate) sticky: Option<Sticky>,
     pub(crate) handover: Handover,
     pub(crate) provider_session: ProviderSession,

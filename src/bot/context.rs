@@ -2,13 +2,20 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::SystemTime;
+
+use bytes::Bytes;
 
 use super::conversation::flow_id::{Entering, FlowId, State};
 use super::error::{EnterError, ReplyError};
+use super::handle::{BotHandle, PostError};
+use super::people::admin::PeopleError;
+use super::people::history::PastMessage;
 use super::runtime::services::Services;
 use super::turn::scope::Scope;
-use super::user_state::UserState;
-use crate::content::Content;
+use super::user_state::{SharedState, UserState};
+use crate::content::{Content, Received};
+use crate::provider::{FileError, Gesture};
 use crate::types::{ChatKey, Fence, Message};
 
 /// One message under its chat's turn, lent to a hook or handler. Neither owned nor `Clone`; what outlives
@@ -20,6 +27,7 @@ pub struct Ctx {
     changed: bool,
     services: Arc<Services>,
     sends: u32,
+    posts: u32,
     entering: Option<Entering>,
 }
 
@@ -32,7 +40,7 @@ impl fmt::Debug for Ctx {
 impl Ctx {
     pub(crate) fn new(scope: Arc<Scope>, services: Arc<Services>) -> Self {
         let message = Arc::new(scope.message().clone());
-        Self { scope, message, changed: false, services, sends: 0, entering: None }
+        Self { scope, message, changed: false, services, sends: 0, posts: 0, entering: None }
     }
 
     /// The message as the hooks left it.
@@ -120,10 +128,60 @@ impl Ctx {
         self.scope.send(id, content).await
     }
 
+    /// The file that this message holds, loaded from its platform; one that has more than so many bytes is
+    /// not read to its end.
+    pub async fn media(&self, bytes_max: u64) -> Result<Bytes, FileError> {
+        match self.message.received() {
+            Received::File(file) => self.services.load_file(self.chat(), &file, bytes_max).await,
+            _ => Err(FileError::NoFile),
+        }
+    }
+
+    /// Shows that the bot writes, for work that takes a while. Platforms that have no such thing show nothing.
+    pub async fn typing(&self) -> Result<(), ReplyError> {
+        self.scope.gesture(Gesture::Typing).await
+    }
+
+    /// Tells that the message was read, where the platform shows that.
+    pub async fn mark_read(&self) -> Result<(), ReplyError> {
+        self.scope.gesture(Gesture::Read).await
+    }
+
+    /// Puts an emoji to the message, where the platform has that.
+    pub async fn react(&self, emoji: &str) -> Result<(), ReplyError> {
+        self.scope.gesture(Gesture::React(emoji.to_owned())).await
+    }
+
+    /// A way to the bot that outlives this turn.
+    pub fn handle(&self) -> BotHandle {
+        BotHandle { services: self.services.clone() }
+    }
+
+    /// Says something in another chat. Said once, also where this message has to be handled again.
+    pub async fn post(
+        &mut self,
+        chat: &ChatKey,
+        content: impl Into<Content>,
+    ) -> Result<(), PostError> {
+        let id = format!("by-{}-{}", self.scope.origin(), self.posts);
+        self.posts += 1;
+        self.handle().post_as(id, chat, content.into()).await
+    }
+
+    /// Says something in this chat at that time; see [`BotHandle::remind`].
+    pub async fn remind(
+        &self,
+        key: &str,
+        at: SystemTime,
+        content: impl Into<Content>,
+    ) -> Result<(), PostError> {
+        self.scope.set_reminder(key, Some((at, content.into()))).await
+    }
+
     /// Enters a flow with this state; its first step runs, under the same turn, once the handler
     /// has returned `Ok`.
     pub async fn enter<S: State>(&mut self, flow: FlowId<S>, state: S) -> Result<(), EnterError> {
-        if !self.services.flow_names.contains(flow.name()) {
+        if !self.services.flows.contains_key(flow.name()) {
             return Err(EnterError::UnknownFlow { flow: flow.name().to_owned() });
         }
         if let Some(entering) = &self.entering {
@@ -136,6 +194,28 @@ impl Ctx {
     /// This user's state: the participant's in a group, else the chat's. Kept by the store, shared
     /// by all replicas, one per user and type name is the bot's own business: use one type.
     pub fn user<T: State + Default>(&mut self) -> UserState<'_, T> {
-        UserState::new(&self.scope, self.services.store.as_ref())
+        UserState::new(self.scope.clone(), self.scope.chat())
+    }
+
+    /// State that all chats share, by its name: free tables, a counter. Changed by compare-and-set.
+    ///
+    /// ```no_run
+    /// # async fn f(ctx: &mut botmesh::Ctx) -> botmesh::Result {
+    /// let number = ctx.shared::<u64>("orders").update(|count| { *count += 1; *count }).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn shared<T: State + Default>(&self, name: &str) -> SharedState<T> {
+        SharedState::new(self.scope.clone(), name)
+    }
+
+    /// The last messages of this chat, the newest last and this one not among them; none where the bot does not
+    /// [remember](super::builder::BotBuilder::remember) them.
+    pub async fn history(&self) -> Result<Vec<PastMessage>, PeopleError> {
+        self.handle().history(self.chat()).await
+    }
+
+    /// A person takes this chat over, from the next message on; see [`BotHandle::hand_to_person`].
+    pub async fn hand_to_person(&self) -> Result<(), PeopleError> {
+        self.scope.give_to_person().await
     }
 }

@@ -8,17 +8,21 @@ use super::handover::Handover;
 use super::options::{Durability, ProviderSession};
 use crate::coordinator::{Coordinator, Sticky};
 
+/// See [`Coordination::stop_within`].
+pub(crate) const STOP_WITHIN: Duration = Duration::from_secs(8);
+
 /// How a bot shares its chats with its other replicas (guarantee A2).
 #[derive(Clone)]
 pub struct Coordination {
     pub(crate) coordinator: Arc<dyn Coordinator>,
     pub(crate) turn_wait: Duration,
-    pub(crate) settle: Duration,
+    pub(crate) step_timeout: Duration,
     pub(crate) provider_session: ProviderSession,
     pub(crate) provider_down: Duration,
     pub(crate) durability: Option<Durability>,
     pub(crate) handover: Handover,
     pub(crate) sticky: Option<Sticky>,
+    pub(crate) stop_within: Duration,
 }
 
 impl fmt::Debug for Coordination {
@@ -26,12 +30,13 @@ impl fmt::Debug for Coordination {
         f.debug_struct("Coordination")
             .field("replica", self.coordinator.replica())
             .field("turn_wait", &self.turn_wait)
-            .field("settle", &self.settle)
+            .field("settle", &self.step_timeout)
             .field("provider_session", &self.provider_session)
             .field("provider_down", &self.provider_down)
             .field("durability", &self.durability)
             .field("handover", &self.handover)
             .field("sticky", &self.sticky)
+            .field("stop_within", &self.stop_within)
             .finish()
     }
 }
@@ -42,12 +47,13 @@ impl Coordination {
         Self {
             coordinator: Arc::new(coordinator),
             turn_wait: Duration::from_secs(120),
-            settle: Duration::from_secs(60),
+            step_timeout: Duration::from_secs(60),
             provider_session: ProviderSession::Auto,
             provider_down: Duration::from_secs(60),
             durability: None,
             handover: Handover::default(),
             sticky: Some(Sticky::default()),
+            stop_within: STOP_WITHIN,
         }
     }
 
@@ -79,7 +85,15 @@ impl Coordination {
     /// The longest a step may run (default 1 min); a longer one is stopped and its turn released.
     #[must_use]
     pub fn settle(mut self, settle: Duration) -> Self {
-        self.settle = settle;
+        self.step_timeout = settle;
+        self
+    }
+
+    /// How long a stop waits for what runs (default 8 s: containers are given ten). What is left then is cut,
+    /// and another replica goes on with it.
+    #[must_use]
+    pub fn stop_within(mut self, stop_within: Duration) -> Self {
+        self.stop_within = stop_within;
         self
     }
 

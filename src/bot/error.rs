@@ -152,12 +152,30 @@ pub enum EnterError {
         /// Why.
         why: String,
     },
+    /// Some replicas run a version that would take it for a message of the user's.
+    #[error(
+        "a flow can be entered from outside once every node runs this version; upgrade the others"
+    )]
+    OldReplicas,
+    /// Only a journaling bot can be asked from outside.
+    #[error(
+        "entering a flow from outside needs durability; give the bot a store and a coordinator that journal"
+    )]
+    NotDurable,
+    /// The chat is none.
+    #[error("{chat}: {why}")]
+    Chat {
+        /// What was given.
+        chat: String,
+        /// What is wrong.
+        why: String,
+    },
     /// The group did not take it (from a [`super::handle::BotHandle`]).
     #[error(transparent)]
     Store(#[from] CommitError),
 }
 
-/// Why a user's state was not read or written.
+/// Why a user's state, or one that chats share, was not read or written.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum UserError {
@@ -168,7 +186,7 @@ pub enum UserError {
     #[error(transparent)]
     Commit(#[from] CommitError),
     /// The state does not serialise.
-    #[error("the state of user {user} does not serialise: {why}")]
+    #[error("the state {user} does not serialise: {why}")]
     Unserialisable {
         /// Whose.
         user: String,
@@ -176,7 +194,7 @@ pub enum UserError {
         why: String,
     },
     /// Others kept writing in between.
-    #[error("user {user}: {tries} writes in a row were overtaken; try again")]
+    #[error("the state {user}: {tries} writes in a row were overtaken; try again")]
     Contended {
         /// Whose.
         user: String,

@@ -12,7 +12,7 @@ use super::error::RuntimeError;
 use super::metrics::Counts;
 use crate::coordinator::error::LostReason;
 use crate::provider::Receipt;
-use crate::types::{ChatKey, Fence, Incarnation, TicketId};
+use crate::types::{ChatKey, Fence, Incarnation, TicketId, hidden};
 
 /// Why this replica does not lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -76,6 +76,16 @@ pub enum Event {
         /// How often it was sent.
         tries: u32,
     },
+    /// A reply will not be sent by itself: its platform refused it, or could not be reached for a day. It is
+    /// kept for 30 days; see [`BotHandle::undelivered`](super::handle::BotHandle::undelivered).
+    Undelivered {
+        /// The chat's canonical string.
+        key: String,
+        /// The reply's id.
+        id: String,
+        /// Why.
+        why: String,
+    },
     /// A message was given up after its last attempt.
     DeadLetter {
         /// The chat's canonical string.
@@ -98,6 +108,13 @@ pub enum Event {
         due_ms: u64,
         /// How often it was run.
         attempts: u32,
+    },
+    /// A flow was to be entered from outside, and the chat was in a conversation: that goes on.
+    NotEntered {
+        /// The chat's canonical string.
+        key: String,
+        /// The flow's name.
+        flow: String,
     },
     /// A reply came further: sent, delivered, read. Each step is told of once, by one replica, and
     /// none after a later one.
@@ -140,43 +157,74 @@ impl Emitter {
     /// Traces the event and hands it to whoever listens.
     pub(crate) fn emit(&self, event: Event) {
         self.counts.count(&event);
-        match &event {
-            Event::Leader { name, fence } => tracing::info!(%name, %fence, "leads"),
-            Event::Follower { name, reason } => tracing::info!(%name, ?reason, "stands by"),
-            Event::LeaseLost { key, reason } => tracing::warn!(%key, ?reason, "lease lost"),
-            Event::Handover { key, name, outcome } => {
-                tracing::info!(%key, flow = %name, ?outcome, "conversation handed over");
-            }
-            Event::SendUnknown { key, id } => {
-                tracing::warn!(%key, %id, "whether a reply arrived is unknown");
-            }
-            Event::SendGivenUp { key, id, tries } => {
-                tracing::error!(%key, %id, tries, "reply given up; whether it arrived is unknown");
-            }
-            Event::DeadLetter { key, ticket, id } => {
-                tracing::error!(%key, %ticket, %id, "message given up");
-            }
-            Event::ReplicaIdShared { other } => {
-                tracing::error!(%other, "another live process runs under this replica id");
-            }
-            Event::JobGivenUp { id, due_ms, attempts } => {
-                tracing::error!(job = %id, due_ms, attempts, "occurrence of a job given up");
-            }
-            Event::Receipt { receipt } => tracing::debug!(
-                chat = %receipt.chat, sent = %receipt.sent, state = ?receipt.state, "receipt"
-            ),
-            Event::ChatMoved { from, to } => tracing::info!(%from, %to, "chat has another id"),
-            Event::Error { key, error } => {
-                let key = key.as_deref().unwrap_or("");
-                tracing::error!(%key, %error, "error");
-            }
-        }
+        trace(&event);
         // Nobody listens: the trace has it.
         let _ = self.sender.send(event);
     }
 
     pub(crate) fn error(&self, key: Option<String>, error: impl Into<RuntimeError>) {
         self.emit(Event::Error { key, error: Arc::new(error.into()) });
+    }
+}
+
+/// Traces an event. Chats are named by [`hidden`]; the line at `debug` says which that is.
+fn trace(event: &Event) {
+    let shown = |key: &str| {
+        tracing::debug!(%key, shown = %hidden(key), "a chat in the next line");
+        hidden(key)
+    };
+    // A reply's id begins with its chat.
+    let id_of = |id: &str, key: &str| id.replace(key, &hidden(key));
+    match event {
+        Event::Leader { name, fence } => tracing::info!(%name, %fence, "leads"),
+        Event::Follower { name, reason } => tracing::info!(%name, ?reason, "stands by"),
+        Event::LeaseLost { key, reason } => {
+            let named = ["session", "provider:", "job:", "broadcast:"];
+            let plain = named.iter().any(|name| key.starts_with(name));
+            let key = if plain { key.clone() } else { shown(key) };
+            tracing::warn!(%key, ?reason, "lease lost");
+        }
+        Event::Handover { key, name, outcome } => {
+            tracing::info!(key = %shown(key), flow = %name, ?outcome, "conversation handed over");
+        }
+        Event::SendUnknown { key, id } => {
+            let id = id_of(id, key);
+            tracing::warn!(key = %shown(key), %id, "whether a reply arrived is unknown");
+        }
+        Event::SendGivenUp { key, id, tries } => {
+            let id = id_of(id, key);
+            tracing::error!(
+                key = %shown(key), %id, tries, "reply given up; whether it arrived is unknown"
+            );
+        }
+        Event::Undelivered { key, id, why } => {
+            let (id, why) = (id_of(id, key), id_of(why, key));
+            tracing::error!(key = %shown(key), %id, %why, "a reply is kept, and not sent again by itself");
+        }
+        Event::DeadLetter { key, ticket, id } => {
+            tracing::error!(key = %shown(key), %ticket, %id, "message given up");
+        }
+        Event::ReplicaIdShared { other } => {
+            tracing::error!(%other, "another live process runs under this replica id");
+        }
+        Event::JobGivenUp { id, due_ms, attempts } => {
+            tracing::error!(job = %id, due_ms, attempts, "occurrence of a job given up");
+        }
+        Event::NotEntered { key, flow } => {
+            tracing::warn!(key = %shown(key), %flow, "not entered: the chat is in a conversation");
+        }
+        Event::Receipt { receipt } => tracing::debug!(
+            chat = %receipt.chat, sent = %receipt.sent, state = ?receipt.state, "receipt"
+        ),
+        Event::ChatMoved { from, to } => {
+            let (from, to) = (shown(&from.to_string()), shown(&to.to_string()));
+            tracing::info!(%from, %to, "chat has another id");
+        }
+        Event::Error { key: Some(key), error } => {
+            let error = id_of(&error.to_string(), key);
+            tracing::error!(key = %shown(key), %error, "error");
+        }
+        Event::Error { key: None, error } => tracing::error!(%error, "error"),
     }
 }
 

@@ -13,7 +13,7 @@ use crate::coordinator::error::LostReason;
 
 /// One counter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Figure {
+pub struct Metric {
     /// What is counted: `lease_lost`.
     pub name: &'static str,
     /// In words.
@@ -25,7 +25,7 @@ pub struct Figure {
 }
 
 /// Name, label, words.
-const FAMILIES: [(&str, Option<&str>, &str); 10] = [
+const FAMILIES: [(&str, Option<&str>, &str); 11] = [
     ("dead_letters", None, "Messages given up after their last attempt"),
     ("duplicates", Some("body"), "Messages whose id was seen before, by whether the body was, too"),
     ("errors", None, "Errors reported"),
@@ -35,6 +35,7 @@ const FAMILIES: [(&str, Option<&str>, &str); 10] = [
     ("replica_id_shared", None, "Other live processes found under this replica id"),
     ("sends_given_up", None, "Replies given up after sends that may each have arrived"),
     ("sends_unknown", None, "Replies of which it is unknown whether they arrived"),
+    ("undelivered", None, "Replies kept because their platform did not take them"),
     ("unknown_events", Some("provider"), "Events of a kind that nobody handles, by provider"),
 ];
 
@@ -68,6 +69,7 @@ impl Counts {
             Event::Handover { outcome, .. } => self.add("handovers", snake(outcome)),
             Event::SendUnknown { .. } => self.add("sends_unknown", String::new()),
             Event::SendGivenUp { .. } => self.add("sends_given_up", String::new()),
+            Event::Undelivered { .. } => self.add("undelivered", String::new()),
             Event::DeadLetter { .. } => self.add("dead_letters", String::new()),
             Event::ReplicaIdShared { .. } => self.add("replica_id_shared", String::new()),
             Event::JobGivenUp { .. } => self.add("jobs_given_up", String::new()),
@@ -89,12 +91,12 @@ impl Counts {
     }
 
     /// Every counter, those of one family together.
-    pub(crate) fn figures(&self) -> Vec<Figure> {
+    pub(crate) fn figures(&self) -> Vec<Metric> {
         let table = self.table.lock();
         let known = |name: &str| FAMILIES.iter().find(|family| family.0 == name);
         let figures = table.iter().filter_map(|((name, label), value)| {
             let (name, key, help) = *known(name)?;
-            Some(Figure { name, help, label: key.map(|key| (key, label.clone())), value: *value })
+            Some(Metric { name, help, label: key.map(|key| (key, label.clone())), value: *value })
         });
         figures.collect()
     }
@@ -131,7 +133,7 @@ mod tests {
         counts.duplicate(false);
         let figures = counts.figures();
         let value = |name: &str, label: &str| {
-            let same = |found: &&Figure| {
+            let same = |found: &&Metric| {
                 let labelled = found.label.as_ref().map_or("", |label| label.1.as_str());
                 found.name == name && labelled == label
             };

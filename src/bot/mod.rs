@@ -65,6 +65,7 @@
 //! - code that ran is not undone: a step that calls the outside calls it again when it runs again.
 //!   Give it [`Ctx::fence`] to tell an old call from a new one.
 
+pub(crate) mod activity;
 pub(crate) mod builder;
 pub(crate) mod context;
 pub(crate) mod conversation;
@@ -78,6 +79,8 @@ pub(crate) mod handover;
 pub(crate) mod hooks;
 pub(crate) mod metrics;
 pub(crate) mod options;
+pub(crate) mod outreach;
+pub(crate) mod people;
 pub(crate) mod route;
 pub(crate) mod runtime;
 pub(crate) mod schedule;
@@ -93,12 +96,14 @@ use crate::store::Store;
 use runtime::Runtime;
 use runtime::lifecycle::Lifecycle;
 
+pub use activity::ActivitySlot;
 pub use builder::BotBuilder;
 pub use context::Ctx;
 pub use conversation::{
     Ask, Convo, Dialogue, Flow, FlowId, Idle, Next, Script, State, Steps, Verify, Within,
 };
 pub use coordination::Coordination;
+pub use delivery::undelivered::Undelivered;
 pub use error::{
     BotError, BoxError, BuildError, ConvoError, EnterError, Fault, ReplyError, Result,
     RuntimeError, SharedError, UserError,
@@ -108,11 +113,19 @@ pub use handle::{BotHandle, PostError};
 pub use handler::Handler;
 pub use handover::{Fallback, FallbackFn, Flows, Handover, Interrupted, Migration};
 pub use hooks::{Hook, Pass};
-pub use metrics::Figure;
+pub use metrics::Metric;
+#[doc(hidden)]
+pub use metrics::Metric as Figure;
 pub use options::{Durability, OnUnknown, ProviderSession};
+pub use outreach::broadcast::{Broadcast, Progress};
+pub use people::access::Access;
+pub use people::admin::PeopleError;
+pub use people::chat_status::{ChatStatus, ConversationStatus};
+pub use people::history::{PastMessage, Speaker};
 pub use route::{Predicate, Route};
+pub use runtime::drain::Draining;
 pub use schedule::{Job, JobHandler, Missed, Tick};
-pub use user_state::UserState;
+pub use user_state::{SharedState, UserState};
 
 /// A bot. Cheap to clone; all clones are one bot.
 #[derive(Clone)]
@@ -143,7 +156,8 @@ impl Bot {
         self.life.start().await
     }
 
-    /// Stops taking messages, lets what runs end (or cuts it after `settle`), gives turns and leads
+    /// Stops taking messages, lets what runs end (or cuts it after
+    /// [`stop_within`](Coordination::stop_within)), gives turns and leads
     /// back and closes the session: other replicas carry on at once (guarantee A7).
     pub async fn stop(&self) -> Result<(), BotError> {
         self.life.stop().await
@@ -161,6 +175,29 @@ impl Bot {
         self.stop().await
     }
 
+    /// Prepares a stop while the bot goes on: it gives up its transports, claims no job, and after `notice`, the time
+    /// that load balancers take to notice, refuses new messages. What it has accepted it handles. Other replicas
+    /// take over; call it only where there are some.
+    pub fn drain(&self, notice: Duration) {
+        self.life.runtime.drain(notice);
+    }
+
+    /// Takes [`Bot::drain`] back.
+    pub fn end_drain(&self) {
+        self.life.runtime.end_drain();
+    }
+
+    /// What a drained bot still does; `None` where it is not drained.
+    pub fn draining(&self) -> Option<Draining> {
+        self.life.runtime.draining()
+    }
+
+    /// Resolves once the bot was started and has its session: it takes messages, or stands by for a replica that
+    /// does. What a probe of the process asks for; see [`Bot::ready`].
+    pub async fn started(&self) {
+        self.life.started().await;
+    }
+
     /// Resolves once the bot was started and leads every provider that only an elected replica
     /// connects: on a standby it stays pending (guarantee D3).
     pub async fn ready(&self) {
@@ -173,8 +210,13 @@ impl Bot {
     }
 
     /// What was counted since the bot was built: its events, by kind and reason.
-    pub fn figures(&self) -> Vec<Figure> {
+    pub fn figures(&self) -> Vec<Metric> {
         self.life.runtime.events.counts.figures()
+    }
+
+    /// What this replica had to do within the last hour, the oldest first; without the time it was idle.
+    pub fn activity(&self) -> Vec<ActivitySlot> {
+        self.life.runtime.activity.slots(self.life.runtime.clock.now())
     }
 
     /// A way in for what outlives a turn.

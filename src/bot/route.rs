@@ -48,6 +48,9 @@ pub enum Route {
     FirstContact,
     /// What this function takes.
     When(Predicate),
+    /// What is said in a chat that a person has taken over
+    /// ([`BotHandle::hand_to_person`](super::handle::BotHandle::hand_to_person)): no other handler gets it.
+    WithPerson,
     /// As that route, and inside conversations, too: its question is asked again afterwards.
     Anywhere(Box<Route>),
 }
@@ -167,7 +170,9 @@ impl Route {
             Self::Choice(id) => message.choice().is_some_and(|choice| choice.id == *id),
             Self::FirstContact => is_first,
             Self::When(predicate) => (predicate.0)(message),
-            Self::Text(_) | Self::Words(_) | Self::Any | Self::Anywhere(_) => false,
+            Self::Text(_) | Self::Words(_) | Self::Any | Self::Anywhere(_) | Self::WithPerson => {
+                false
+            }
         }
     }
 }
@@ -178,7 +183,8 @@ fn command(text: &str) -> Option<&str> {
     Some(word.split_once('@').map_or(word, |(name, _)| name))
 }
 
-fn holds(message: &Message) -> Option<Kind> {
+/// What a message is.
+pub(crate) fn holds(message: &Message) -> Option<Kind> {
     match message.received() {
         Received::Text => Some(Kind::Text),
         Received::File(file) => Some(Kind::of(file.kind)),
@@ -201,6 +207,7 @@ impl fmt::Display for Route {
             Self::Choice(id) => write!(f, "the choice {id:?}"),
             Self::FirstContact => write!(f, "the first contact"),
             Self::When(_) => write!(f, "a function's choice"),
+            Self::WithPerson => write!(f, "what is said to a person"),
             Self::Anywhere(route) => write!(f, "{route}, anywhere"),
         }
     }
@@ -247,6 +254,11 @@ impl Routes {
     /// Whether it matters if somebody has written before.
     pub(crate) fn ask_for_first_contact(&self) -> bool {
         self.0.iter().any(|one| *one.route.plain() == Route::FirstContact)
+    }
+
+    /// Whose handler gets what is said to a person.
+    pub(crate) fn with_person(&self) -> Option<&Routed> {
+        self.0.iter().find(|one| one.route == Route::WithPerson)
     }
 
     /// Whose handler gets this message.

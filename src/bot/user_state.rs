@@ -1,40 +1,56 @@
-//! A user's state: typed, kept by the store, changed by compare-and-set.
+//! State that outlives conversations: typed, kept by the store, changed by compare-and-set.
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::Arc;
+
+use async_trait::async_trait;
 
 use super::conversation::flow_id::State;
 use super::error::UserError;
-use super::turn::scope::Scope;
 use crate::store::{
-    CommitError, Consistency, Expect, Op, RowKey, Store, StoreError, Table, user_key,
+    CommitError, Consistency, Expect, Op, Row, RowKey, StoreError, Table, user_key,
 };
+use crate::types::ChatKey;
 
 /// How often an update is repeated when others write in between.
 const UPDATE_TRIES_MAX: u32 = 100;
 
-/// The state of the user whose message is handled.
-pub struct UserState<'c, T> {
-    scope: &'c Scope,
-    store: &'c dyn Store,
+/// Rows, read and written in the name of a turn, or of nobody.
+#[async_trait]
+pub(crate) trait Rows: Send + Sync {
+    async fn read_row(&self, row: &RowKey, how: Consistency<'_>)
+    -> Result<Option<Row>, StoreError>;
+
+    async fn write_row(&self, write: Op) -> Result<(), CommitError>;
+}
+
+/// State that all chats and replicas share, by its name: free tables, a counter. What [`Ctx::shared`],
+/// [`Convo::shared`] and [`BotHandle::shared`] give.
+///
+/// [`Ctx::shared`]: super::context::Ctx::shared
+/// [`Convo::shared`]: super::conversation::convo::Convo::shared
+/// [`BotHandle::shared`]: super::handle::BotHandle::shared
+pub struct SharedState<T> {
+    rows: Arc<dyn Rows>,
     row: RowKey,
     kind: PhantomData<fn() -> T>,
 }
 
-impl<T> fmt::Debug for UserState<'_, T> {
+impl<T> fmt::Debug for SharedState<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("UserState").field("row", &self.row).finish_non_exhaustive()
+        f.debug_struct("SharedState").field("row", &self.row).finish_non_exhaustive()
     }
 }
 
-impl<'c, T: State + Default> UserState<'c, T> {
-    pub(crate) fn new(scope: &'c Scope, store: &'c dyn Store) -> Self {
-        let row = RowKey::new(Table::User, user_key(scope.chat()));
-        Self { scope, store, row, kind: PhantomData }
+impl<T: State + Default> SharedState<T> {
+    pub(crate) fn new(rows: Arc<dyn Rows>, name: &str) -> Self {
+        let row = RowKey::new(Table::Kv, format!("botmesh.shared/{name}"));
+        Self { rows, row, kind: PhantomData }
     }
 
     async fn read(&self, how: Consistency<'_>) -> Result<(T, Expect), UserError> {
-        match self.store.read(&self.row, how).await? {
+        match self.rows.read_row(&self.row, how).await? {
             None => Ok((T::default(), Expect::Absent)),
             Some(row) => {
                 let state = serde_json::from_slice(&row.value).map_err(|error| {
@@ -50,10 +66,11 @@ impl<'c, T: State + Default> UserState<'c, T> {
         Ok(self.read(Consistency::Linearizable).await?.0)
     }
 
-    /// Changes it: `change` is run again on newer state until no other write came in between.
+    /// Changes it: `change` is run again on newer state until no other write came in between. What it returns
+    /// is of the run that counts.
     pub async fn update<R>(&self, mut change: impl FnMut(&mut T) -> R) -> Result<R, UserError> {
-        // A user may write in several chats at once, so this chat's turn guards nothing here: the
-        // revision does. The first read may be local, since an old one is refused.
+        // Several chats may write at once, so no turn guards anything here: the revision does. The first
+        // read may be local, since an old one is refused.
         let mut how = Consistency::Local;
         for _ in 0..UPDATE_TRIES_MAX {
             let (mut state, expect) = self.read(how).await?;
@@ -63,12 +80,41 @@ impl<'c, T: State + Default> UserState<'c, T> {
                 why: error.to_string(),
             })?;
             let put = Op::Put { row: self.row.clone(), value, expect, ttl_ms: None };
-            match self.store.commit(self.scope.authority(), vec![put]).await {
-                Ok(_) => return Ok(result),
+            match self.rows.write_row(put).await {
+                Ok(()) => return Ok(result),
                 Err(CommitError::Superseded { .. }) => how = Consistency::Linearizable,
                 Err(error) => return Err(error.into()),
             }
         }
         Err(UserError::Contended { user: self.row.key.clone(), tries: UPDATE_TRIES_MAX })
+    }
+}
+
+/// The state of the user whose message is handled.
+pub struct UserState<'c, T> {
+    state: SharedState<T>,
+    turn: PhantomData<&'c ()>,
+}
+
+impl<T> fmt::Debug for UserState<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("UserState").field("row", &self.state.row).finish_non_exhaustive()
+    }
+}
+
+impl<T: State + Default> UserState<'_, T> {
+    pub(crate) fn new(rows: Arc<dyn Rows>, chat: &ChatKey) -> Self {
+        let row = RowKey::new(Table::User, user_key(chat));
+        Self { state: SharedState { rows, row, kind: PhantomData }, turn: PhantomData }
+    }
+
+    /// Reads it, linearizably; the default where nothing was written yet.
+    pub async fn get(&self) -> Result<T, UserError> {
+        self.state.get().await
+    }
+
+    /// Changes it: `change` is run again on newer state until no other write came in between.
+    pub async fn update<R>(&self, change: impl FnMut(&mut T) -> R) -> Result<R, UserError> {
+        self.state.update(change).await
     }
 }

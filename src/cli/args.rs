@@ -5,9 +5,13 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
+use super::backup::{BackupArgs, RecoverArgs, RestoreArgs};
 use super::bench::args::Measurement;
+use super::encryption::CertificatesArgs;
 use super::failure::{EXIT_CODES, Failure};
-use super::node_args::{CallArgs, LeaveArgs, RunArgs};
+use super::node_args::{CallArgs, LeaveArgs, RunArgs, TuningArgs};
+use super::nodes::{DrainArgs, ReplaceArgs};
+use super::operate::{CanStopArgs, ChatArgs, ChatVerb, Dead, TopArgs};
 use crate::config::{KEYS, Layers};
 
 /// The command line.
@@ -40,7 +44,7 @@ pub(crate) enum Verb {
     /// Run one node with the demo bot
     Run(RunArgs),
     /// Talk to the bot in this terminal: no port, no account, nothing stored
-    Chat,
+    Chat(ChatArgs),
     /// Run any bot's command as a child: report its death to the group, start it again
     Supervise(SuperviseArgs),
     /// Measure on this machine, with processes of its own
@@ -52,10 +56,40 @@ pub(crate) enum Verb {
     Join(JoinArgs),
     /// Take a node out of the group for good
     Leave(LeaveArgs),
+    /// Put a new node in the place of a dead one
+    Replace(ReplaceArgs),
     /// Hand Raft leadership to another voter
     YieldLeader(CallArgs),
     /// Show nodes, sessions, leads and turns as one node sees them
     Status(CallArgs),
+    /// Print a link that opens the console in a browser, once
+    Console(CallArgs),
+    /// The same as status, kept up to date
+    Top(TopArgs),
+    /// Look for what a node on this machine would suffer from
+    Doctor(CallArgs),
+    /// Write certificates of the group for a program that is no node, such as curl
+    Certificates(CertificatesArgs),
+    /// Messages and replies that were given up
+    #[command(subcommand)]
+    Dead(Dead),
+    /// Say whether the group goes on without a node: exit code 0, else 6
+    CanStop(CanStopArgs),
+    /// Have a node hand on what it does, and say when it may be stopped
+    Drain(DrainArgs),
+    /// Have a node write a snapshot of its state at once
+    Snapshot(CallArgs),
+    /// Write a copy of the whole group to a file, while it runs
+    Backup(BackupArgs),
+    /// Make a new group of a backup: its first member, in an empty directory
+    Restore(RestoreArgs),
+    /// Make a new group of a member that is left over, where a majority is lost for good
+    Recover(RecoverArgs),
+    /// Print the completion script of a shell
+    Completions {
+        /// Which shell
+        shell: clap_complete::Shell,
+    },
 }
 
 /// `up`.
@@ -82,6 +116,8 @@ pub(crate) struct UpArgs {
     /// Give each message a turn of its own, also where nobody else wants its chat
     #[arg(long)]
     no_sticky: bool,
+    #[command(flatten)]
+    tuning: TuningArgs,
     /// Leave a node that ended down
     #[arg(long)]
     no_restart: bool,
@@ -133,20 +169,39 @@ impl Cli {
         if let Some(path) = &self.config {
             layers.file(path)?;
         }
-        layers.environment(std::env::vars())?;
+        layers.environment(variables()?.into_iter())?;
         layers.flag("log", self.log.clone());
         match &self.verb {
             Verb::Up(args) => args.layer(&mut layers),
             Verb::Run(args) => args.layer(&mut layers),
             Verb::Bench { what: Measurement::Member(args) } => args.run.layer(&mut layers),
-            Verb::Bench { .. } | Verb::Chat => {}
+            Verb::Bench { .. } | Verb::Chat(ChatArgs { what: None }) | Verb::Completions { .. } => {
+            }
+            Verb::Chat(ChatArgs { what: Some(ChatVerb::Show(args)) }) => {
+                args.call.layer(&mut layers)
+            }
+            Verb::Dead(what) => what.call().layer(&mut layers),
+            Verb::Backup(args) => args.call.layer(&mut layers),
+            Verb::Restore(args) => args.node.layer(&mut layers),
+            Verb::Recover(args) => args.layer(&mut layers),
+            Verb::CanStop(args) => args.call.layer(&mut layers),
+            Verb::Drain(args) => args.call.layer(&mut layers),
+            Verb::Replace(args) => args.call.layer(&mut layers),
+            Verb::Top(args) => args.call.layer(&mut layers),
             Verb::Supervise(args) => args.layer(&mut layers),
             Verb::Join(args) => {
                 args.run.layer(&mut layers);
                 layers.flag("join", Some(args.member.clone()));
             }
             Verb::Leave(args) => args.call.layer(&mut layers),
-            Verb::YieldLeader(args) | Verb::Status(args) => args.layer(&mut layers),
+            Verb::Certificates(args) => args.call.layer(&mut layers),
+            Verb::YieldLeader(args)
+            | Verb::Status(args)
+            | Verb::Doctor(args)
+            | Verb::Snapshot(args)
+            | Verb::Console(args) => {
+                args.layer(&mut layers);
+            }
         }
         Ok(layers)
     }
@@ -162,6 +217,7 @@ impl UpArgs {
         layers.flag("reply_url", self.reply_url.clone());
         layers.flag("sticky", self.no_sticky.then(|| "false".to_owned()));
         layers.flag("restart", self.no_restart.then(|| "false".to_owned()));
+        self.tuning.layer(layers);
         self.watch.layer(layers);
     }
 }
@@ -179,6 +235,22 @@ impl SuperviseArgs {
         layers.flag("settle", self.settle.clone());
         self.watch.layer(layers);
     }
+}
+
+/// The environment. What others put there need not be text.
+fn variables() -> Result<Vec<(String, String)>, Failure> {
+    let mut variables = Vec::new();
+    for (name, value) in std::env::vars_os() {
+        let Some(name) = name.to_str().filter(|name| name.starts_with("BOTMESH_")) else {
+            continue;
+        };
+        let Some(value) = value.to_str() else {
+            let why = format!("the variable {name} holds what is not UTF-8; write it in UTF-8");
+            return Err(Failure::Usage(why));
+        };
+        variables.push((name.to_owned(), value.to_owned()));
+    }
+    Ok(variables)
 }
 
 /// The end of `--help`: settings and exit codes.

@@ -91,7 +91,7 @@ async fn talk(flows: impl FnOnce(BotBuilder) -> BotBuilder) -> Result<(), Failur
 }
 
 async fn say(bot: &Bot, line: String) -> Result<(), Failure> {
-    let id = crate::outside::uuid().to_string();
+    let id = crate::env::uuid().to_string();
     let message = Message::text(id, ChatKey::new(CHANNEL, "you"), line);
     let taken = bot.link().deliver(vec![message]).await;
     taken.map(drop).map_err(|error| Failure::Other(error.to_string()))

@@ -1,15 +1,19 @@
 //! Calls on a running node's cluster listener (guarantees K1, N3, N4), and how their answers are shown.
 
+use std::path::Path;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt;
 
 use super::failure::Failure;
 use super::node_args::{CallArgs, LeaveArgs};
-use super::secret;
+use super::{encryption, secret};
 use crate::config::{HostPort, Settings};
 use crate::raft::{Role, Secret, Status};
+use crate::tls::{Tls, client as tls};
 use crate::types::NodeId;
 
 /// One node's cluster listener.
@@ -17,7 +21,7 @@ use crate::types::NodeId;
 pub(crate) struct Client {
     address: HostPort,
     secret: Secret,
-    http: reqwest::Client,
+    http: tls::Client,
 }
 
 /// How long the connection may take.
@@ -25,33 +29,33 @@ const CONNECT: Duration = Duration::from_secs(2);
 /// How long an ordinary answer may take.
 const ANSWER: Duration = Duration::from_secs(5);
 /// How long a group without a leader is asked again.
-const ELECTION: Duration = Duration::from_secs(5);
+pub(crate) const ELECTION: Duration = Duration::from_secs(5);
 /// After this long.
-const AGAIN: Duration = Duration::from_millis(100);
+pub(crate) const AGAIN: Duration = Duration::from_millis(100);
 /// How long a change of the membership may take: a join waits until the node has caught up.
 const CHANGE: Duration = Duration::from_secs(120);
+/// How long a download may take to begin: the node first writes all of it to its own disk.
+const BEGIN: Duration = Duration::from_secs(15 * 60);
+/// How long each piece of it may take.
+const PIECE: Duration = Duration::from_secs(60);
 
 impl Client {
     pub(crate) fn new(settings: &Settings) -> Result<Self, Failure> {
         let secret = secret::read(&secret::path(settings))?;
-        Self::with_secret(settings.cluster.clone(), secret)
+        let tls = encryption::of(settings, &secret)?;
+        Ok(Self::with(settings.cluster.dialled_here(), secret, tls))
     }
 
-    pub(crate) fn with_secret(address: HostPort, secret: Secret) -> Result<Self, Failure> {
-        // No proxy, no redirect: the cluster's own traffic goes where it is sent, or nowhere.
-        let http = reqwest::Client::builder()
-            .no_proxy()
-            .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(CONNECT)
-            .build()
-            .map_err(|error| Failure::Other(format!("cannot make an HTTP client: {error}")))?;
-        Ok(Self { address, secret, http })
+    pub(crate) fn with(address: HostPort, secret: Secret, tls: Tls) -> Self {
+        // Its errors are printed at the end.
+        let options = tls::Options { logs: false, ..tls::Options::new(CONNECT) };
+        Self { address, secret, http: tls::Client::new(tls, options) }
     }
 
     /// Whether the node says it is ready.
     pub(crate) async fn is_ready(&self) -> bool {
         let url = format!("http://{}/readyz", self.address);
-        let answer = self.http.get(url).timeout(CONNECT).send().await;
+        let answer = self.http.send(tls::requests().get(url).timeout(CONNECT)).await;
         answer.is_ok_and(|answer| answer.status().is_success())
     }
 
@@ -61,6 +65,62 @@ impl Client {
             Failure::Other(format!("{} answers with another status: {error}", self.address))
         })?;
         Ok((status, value))
+    }
+
+    /// Asks for something.
+    pub(crate) async fn get(&self, path: &str) -> Result<Value, Failure> {
+        self.call(reqwest::Method::GET, path, None, ANSWER).await
+    }
+
+    /// Writes an answer into a file, however long it is; its bytes.
+    pub(crate) async fn download(&self, path: &str, to: &Path) -> Result<u64, Failure> {
+        let fault = |error: std::io::Error| {
+            Failure::Directory(format!("cannot write {}: {error}", to.display()))
+        };
+        let url = format!("http://{}{path}", self.address);
+        let request = tls::requests().get(url).bearer_auth(self.secret.reveal());
+        let answer = self.in_time(BEGIN, self.http.send(request)).await?;
+        let answer = answer.map_err(|error| self.unreached(&error))?;
+        if !answer.status().is_success() {
+            let status = answer.status().as_u16();
+            let text = self.in_time(PIECE, answer.text()).await?;
+            let text = text.map_err(|error| self.unreached(&error.into()))?;
+            let value: Value = serde_json::from_str(&text).unwrap_or(Value::Null);
+            let why = value["message"].as_str().unwrap_or(text.trim());
+            return Err(Failure::Refused(format!("{} answers {status}: {why}", self.address)));
+        }
+        let mut file = tokio::fs::File::create(to).await.map_err(fault)?;
+        let (mut pieces, mut bytes) = (answer.bytes_stream(), 0);
+        while let Some(piece) = self.in_time(PIECE, pieces.next()).await? {
+            let piece = piece.map_err(|error| self.unreached(&error.into()))?;
+            file.write_all(&piece).await.map_err(fault)?;
+            bytes += piece.len() as u64;
+        }
+        file.sync_all().await.map_err(fault)?;
+        Ok(bytes)
+    }
+
+    /// Waits for a part of an answer. A node that is frozen keeps its connections, and says nothing more.
+    async fn in_time<T>(
+        &self,
+        within: Duration,
+        part: impl Future<Output = T>,
+    ) -> Result<T, Failure> {
+        tokio::time::timeout(within, part).await.map_err(|_| {
+            let (address, secs) = (&self.address, within.as_secs());
+            Failure::NoAnswer(format!(
+                "{address} has said nothing for {secs} s; name another node with --cluster"
+            ))
+        })
+    }
+
+    /// The time at another node, since the Unix epoch, as its listener tells it.
+    pub(crate) async fn time_at(&self, address: &str) -> Option<Duration> {
+        let request = tls::requests().get(format!("http://{address}/livez")).timeout(CONNECT);
+        let answer = self.http.send(request).await.ok()?;
+        let date = answer.headers().get(reqwest::header::DATE)?.to_str().ok()?;
+        let date = jiff::fmt::rfc2822::parse(date).ok()?.timestamp().as_second();
+        Some(Duration::from_secs(u64::try_from(date).ok()?))
     }
 
     /// Asks for a change; again while the group elects a leader, which certainly did nothing.
@@ -86,13 +146,13 @@ impl Client {
     ) -> Result<Value, Failure> {
         let url = format!("http://{}{path}", self.address);
         let mut request =
-            self.http.request(method, &url).bearer_auth(self.secret.reveal()).timeout(within);
+            tls::requests().request(method, &url).bearer_auth(self.secret.reveal()).timeout(within);
         if let Some(body) = body {
             request = request.json(&body);
         }
-        let answer = request.send().await.map_err(|error| self.unreached(&error))?;
+        let answer = self.http.send(request).await.map_err(|error| self.unreached(&error))?;
         let status = answer.status();
-        let text = answer.text().await.map_err(|error| self.unreached(&error))?;
+        let text = answer.text().await.map_err(|error| self.unreached(&error.into()))?;
         let value: Value = serde_json::from_str(&text).unwrap_or(Value::Null);
         if status.is_success() && value.is_object() {
             return Ok(value);
@@ -107,6 +167,9 @@ impl Client {
         let why = value["message"].as_str().map_or_else(|| text.trim().to_owned(), str::to_owned);
         let line = format!("{} answers {}: {why}", self.address, status.as_u16());
         Err(match status.as_u16() {
+            403 if value["error"] == "tls_required" => Failure::Refused(format!(
+                "{line}; here `tls` is off: leave it out, or say --tls require"
+            )),
             401 | 403 => Failure::Refused(format!(
                 "{line}; give the group's secret with --secret-file, or the directory of `up` \
                  with --dir"
@@ -119,24 +182,18 @@ impl Client {
         })
     }
 
-    fn unreached(&self, error: &reqwest::Error) -> Failure {
-        let why = if error.is_timeout() {
-            "it did not answer in time".to_owned()
-        } else {
-            root_cause(error)
-        };
+    fn unreached(&self, error: &tls::Error) -> Failure {
+        if let Some(refusal) = error.refusal() {
+            return Failure::Refused(format!(
+                "{refusal}; the group's secret is what --secret-file names, or lies in the --dir of \
+                 `up`"
+            ));
+        }
         Failure::NoAnswer(format!(
-            "no answer from {}: {why}; is the node up? name another with --cluster",
-            self.address
+            "no answer from {}: {}; is the node up? name another with --cluster",
+            self.address,
+            error.cause()
         ))
-    }
-}
-
-/// The innermost cause says what happened; the outer ones repeat the address.
-fn root_cause(error: &dyn std::error::Error) -> String {
-    match error.source() {
-        Some(inner) => root_cause(inner),
-        None => error.to_string(),
     }
 }
 
@@ -177,7 +234,7 @@ pub(crate) async fn leave(settings: &Settings, args: &LeaveArgs) -> Result<Strin
 }
 
 /// A member by id or by name.
-fn find(status: &Status, wanted: &str) -> Result<NodeId, Failure> {
+pub(crate) fn find(status: &Status, wanted: &str) -> Result<NodeId, Failure> {
     let id: Option<NodeId> = wanted.parse().ok();
     let found: Vec<NodeId> = status
         .nodes
@@ -204,7 +261,7 @@ pub(crate) fn pretty(value: &Value) -> String {
     serde_json::to_string_pretty(value).unwrap_or_default()
 }
 
-fn table(status: &Status) -> String {
+pub(crate) fn table(status: &Status) -> String {
     let or_none = |id: Option<u64>| id.map_or("-".to_owned(), |id| id.to_string());
     let mut text = format!(
         "cluster {}  term {}  leader {}\nseen by {} (node {}, {}): applied {}, committed {}\n\n",
@@ -245,7 +302,8 @@ fn table(status: &Status) -> String {
             valid += &format!("  (replica id shared with {other})");
         }
         let incarnation = session.incarnation.to_string();
-        [session.replica.clone(), incarnation, session.node_id.to_string(), valid]
+        let node = or_none(Some(session.node_id).filter(|node| *node != 0));
+        [session.replica.clone(), incarnation, node, valid]
     });
     text += &columns(&["REPLICA", "INCARNATION", "NODE", "VALID"], sessions);
     if !status.leads.is_empty() {
@@ -268,7 +326,10 @@ fn word(role: Role) -> &'static str {
 }
 
 /// Left-aligned columns, as wide as their widest cell.
-fn columns<const N: usize>(head: &[&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+pub(crate) fn columns<const N: usize>(
+    head: &[&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+) -> String {
     let mut table = vec![head.map(str::to_owned)];
     table.extend(rows);
     let width = |column: usize| {
@@ -286,6 +347,16 @@ fn columns<const N: usize>(head: &[&str; N], rows: impl Iterator<Item = [String;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn l7_a_node_that_says_nothing_more_is_not_waited_for_for_ever() {
+        // Nobody is asked.
+        let address = HostPort::parse("127.0.0.1:1").unwrap();
+        let client = Client::with(address, Secret::random(), Tls::off());
+        let told = client.in_time(PIECE, std::future::pending::<()>()).await.unwrap_err();
+        assert!(matches!(&told, Failure::NoAnswer(why) if why.contains("60 s")), "{told}");
+        assert_eq!(client.in_time(PIECE, async { 7 }).await.unwrap(), 7);
+    }
 
     #[test]
     fn n4_the_table_shows_what_the_status_says() {

@@ -1,10 +1,12 @@
-//! The demo bot (guarantee N6): takes an order in four questions, echoes everything else.
+//! The demo bot (guarantee N6): takes an order in four questions, shows its menu (`/menu`), echoes everything
+//! else.
 
 use serde::{Deserialize, Serialize};
 
 use crate::bot::{
     Bot, BotBuilder, BuildError, Convo, Coordination, Ctx, Flow, FlowId, Next, Result, Route,
 };
+use crate::content::Content;
 use crate::provider::webchat::Webchat;
 use crate::provider::webhook::{ReplyUrlError, WebhookProvider};
 use crate::steps;
@@ -75,10 +77,17 @@ async fn echo(ctx: &mut Ctx) -> Result {
     Ok(ctx.reply(text).await?)
 }
 
+/// A picture and a button: what a bot may say besides text.
+async fn menu(ctx: &mut Ctx) -> Result {
+    let menu = Content::photo(include_bytes!("menu.png")).file_name("menu.png");
+    Ok(ctx.reply(menu.caption("Our menu").buttons(["order"])).await?)
+}
+
 /// The demo's flow and handlers, for any provider.
 pub fn flows(bot: BotBuilder) -> BotBuilder {
     bot.flow(Flow::new(ORDER, order).persistent().cancel_on("cancel", "Cancelled."))
         .on("order", begin)
+        .command("menu", menu)
         .on(Route::Any, echo)
 }
 

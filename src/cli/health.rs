@@ -48,6 +48,9 @@ impl Probe for Health {
         if !self.bot_ready.load(Ordering::Acquire) {
             return Err("the bot has no session yet".to_owned());
         }
+        if self.bot.get().is_some_and(|bot| bot.draining().is_some()) {
+            return Err("it is drained, to be stopped".to_owned());
+        }
         Ok(())
     }
 

@@ -6,16 +6,22 @@
 //! thread (see [`crate::supervise`]); everything else runs on a runtime of its own.
 
 pub(crate) mod args;
+pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod chat;
 pub(crate) mod client;
 pub mod demo;
+pub(crate) mod doctor;
+pub(crate) mod encryption;
 pub(crate) mod failure;
 pub(crate) mod frame;
 pub(crate) mod health;
 pub(crate) mod node_args;
+pub(crate) mod nodes;
+pub(crate) mod operate;
 pub(crate) mod output;
 pub(crate) mod ports;
+pub(crate) mod providers;
 pub(crate) mod run;
 pub(crate) mod secret;
 pub(crate) mod supervise;
@@ -24,7 +30,7 @@ pub(crate) mod up;
 use std::io::Write;
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 
 use crate::bot::BotBuilder;
 use crate::config;
@@ -32,7 +38,8 @@ use crate::config::Settings;
 use args::{Cli, Verb};
 use failure::Failure;
 use frame::Frame;
-use output::call;
+use operate::{ChatArgs, ChatVerb};
+use output::{call, say};
 
 /// Runs the command line of this process and returns its exit code.
 pub fn main() -> ExitCode {
@@ -84,20 +91,61 @@ fn dispatch(
     flows: impl FnOnce(BotBuilder) -> BotBuilder,
     frame: Frame,
 ) -> Result<(), Failure> {
-    let mut settings = Settings::from_layers(&cli.layers()?)?;
+    let layers = cli.layers()?;
+    let mut settings = Settings::from_layers(&layers)?;
     let unset = config::find("log").is_some_and(|key| key.default == settings.log);
-    if matches!(cli.verb, Verb::Chat) && unset {
+    if matches!(cli.verb, Verb::Chat(ChatArgs { what: None })) && unset {
         // What the bot says is not to be looked for among lines of the log.
         settings.log = "warn".to_owned();
     }
+    if matches!(cli.verb, Verb::Bench { .. }) && unset {
+        // It kills and overloads nodes on purpose.
+        settings.log = "error,openraft=off".to_owned();
+    }
     start_log(&settings);
     match &cli.verb {
-        Verb::Up(_) => up::up(&settings, cli.config.as_deref()),
+        Verb::Up(_) => {
+            // Its nodes read them, too; what is wrong is said here, once.
+            providers::of(&layers)?;
+            up::up(&settings, cli.config.as_deref())
+        }
         Verb::Status(args) => call(client::show_status(&settings, args)),
         Verb::YieldLeader(args) => call(client::yield_leader(&settings, args)),
         Verb::Leave(args) => call(client::leave(&settings, args)),
-        Verb::Run(_) | Verb::Join(_) => run::run(&settings, flows, frame),
-        Verb::Chat => chat::chat(flows),
+        Verb::Run(_) | Verb::Join(_) => {
+            let flows = providers::adding(providers::of(&layers)?, flows);
+            run::run(&settings, flows, frame)
+        }
+        Verb::Chat(ChatArgs { what: None }) => chat::chat(flows),
+        Verb::Chat(ChatArgs { what: Some(ChatVerb::Show(args)) }) => {
+            call(operate::show_chat(&settings, args))
+        }
+        Verb::Dead(what) => call(operate::dead(&settings, what)),
+        Verb::CanStop(args) => call(operate::can_stop(&settings, args)),
+        Verb::Drain(args) => call(nodes::drain(&settings, args)),
+        Verb::Replace(args) => call(nodes::replace(&settings, args)),
+        Verb::Snapshot(args) => call(nodes::snapshot(&settings, args)),
+        Verb::Backup(args) => call(backup::backup(&settings, args)),
+        Verb::Restore(args) => call(backup::restore(&settings, args)),
+        Verb::Recover(args) => call(backup::recover(&settings, args)),
+        Verb::Top(args) => call(operate::top(&settings, args)),
+        Verb::Console(_) => {
+            let secret = secret::read(&secret::path(&settings))?;
+            say(&crate::http::console::link(&settings.cluster.dialled_here().to_string(), &secret));
+            Ok(())
+        }
+        Verb::Doctor(args) => call(doctor::doctor(&settings, args)),
+        Verb::Certificates(args) => {
+            say(&encryption::certificates(&settings, args)?);
+            Ok(())
+        }
+        Verb::Completions { shell } => {
+            let name = std::env::args().next().unwrap_or_default();
+            let name = std::path::Path::new(&name).file_name().unwrap_or("botmesh".as_ref());
+            let name = name.to_string_lossy().into_owned();
+            clap_complete::generate(*shell, &mut Cli::command(), name, &mut std::io::stdout());
+            Ok(())
+        }
         Verb::Bench { what } => bench::bench(&settings, what),
         Verb::Supervise(args) => supervise::supervise(&settings, &args.command),
     }

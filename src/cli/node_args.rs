@@ -46,15 +46,28 @@ pub(crate) struct RunArgs {
     /// Public addresses of all nodes, for the chat page
     #[arg(long, value_name = "A,B,C")]
     public_peers: Option<String>,
+    /// Give each message a turn of its own, also where nobody else wants its chat
+    #[arg(long)]
+    no_sticky: bool,
+    /// Vote and keep the log, and run no bot: the third of two machines
+    #[arg(long)]
+    witness: bool,
+    /// Said by `up`: whoever ends this process may count on its being started again
+    #[arg(long, hide = true)]
+    under_up: bool,
+    #[command(flatten)]
+    tuning: TuningArgs,
+}
+
+/// How a node works, whichever verb starts it.
+#[derive(Debug, Args)]
+pub(crate) struct TuningArgs {
     /// How long a message waits for its turn before an error is raised
     #[arg(long, value_name = "TIME")]
     turn_wait: Option<String>,
     /// How long one step may run
     #[arg(long, value_name = "TIME")]
     settle: Option<String>,
-    /// Give each message a turn of its own, also where nobody else wants its chat
-    #[arg(long)]
-    no_sticky: bool,
     /// Free space below which the node takes nothing more, or `off`
     #[arg(long, value_name = "SIZE")]
     disk_low_water: Option<String>,
@@ -79,6 +92,31 @@ pub(crate) struct RunArgs {
     /// Bytes of log after which a snapshot is built
     #[arg(long, value_name = "BYTES")]
     snapshot_every_bytes: Option<String>,
+    /// Close `/webhooks/demo`, which takes what anybody posts who reaches it
+    #[arg(long)]
+    no_demo_webhook: bool,
+    /// How long a stop waits for steps that run
+    #[arg(long, value_name = "TIME")]
+    stop_within: Option<String>,
+    #[command(flatten)]
+    tls: TlsArgs,
+}
+
+/// Encryption, of nodes and of who asks them.
+#[derive(Debug, Args)]
+pub(crate) struct TlsArgs {
+    /// Encrypt what nodes and operators say: off, prefer or require
+    #[arg(long, value_name = "MODE")]
+    tls: Option<String>,
+    /// Certificate of an authority of your own; by default one is made of the secret
+    #[arg(long, value_name = "FILE")]
+    tls_cert: Option<String>,
+    /// Its key
+    #[arg(long, value_name = "FILE")]
+    tls_key: Option<String>,
+    /// The authorities that are believed
+    #[arg(long, value_name = "FILE")]
+    tls_ca: Option<String>,
 }
 
 /// What calls on a running node need.
@@ -96,6 +134,8 @@ pub(crate) struct CallArgs {
     /// Print the answer as JSON
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    tls: TlsArgs,
 }
 
 /// `leave`.
@@ -123,9 +163,16 @@ impl RunArgs {
         layers.flag("bootstrap_expect", self.bootstrap_expect.clone());
         layers.flag("peers", self.peers.clone());
         layers.flag("public_peers", self.public_peers.clone());
+        layers.flag("witness", self.witness.then(|| "true".to_owned()));
+        layers.flag("sticky", self.no_sticky.then(|| "false".to_owned()));
+        self.tuning.layer(layers);
+    }
+}
+
+impl TuningArgs {
+    pub(crate) fn layer(&self, layers: &mut Layers) {
         layers.flag("turn_wait", self.turn_wait.clone());
         layers.flag("settle", self.settle.clone());
-        layers.flag("sticky", self.no_sticky.then(|| "false".to_owned()));
         layers.flag("disk_low_water", self.disk_low_water.clone());
         layers.flag("beat", self.beat.clone());
         layers.flag("demote_after", self.demote_after.clone());
@@ -134,11 +181,24 @@ impl RunArgs {
         layers.flag("dedupe_ids", self.dedupe_ids.clone());
         layers.flag("snapshot_every", self.snapshot_every.clone());
         layers.flag("snapshot_every_bytes", self.snapshot_every_bytes.clone());
+        layers.flag("demo_webhook", self.no_demo_webhook.then(|| "false".to_owned()));
+        layers.flag("stop_within", self.stop_within.clone());
+        self.tls.layer(layers);
+    }
+}
+
+impl TlsArgs {
+    fn layer(&self, layers: &mut Layers) {
+        layers.flag("tls", self.tls.clone());
+        layers.flag("tls_cert", self.tls_cert.clone());
+        layers.flag("tls_key", self.tls_key.clone());
+        layers.flag("tls_ca", self.tls_ca.clone());
     }
 }
 
 impl CallArgs {
     pub(crate) fn layer(&self, layers: &mut Layers) {
+        self.tls.layer(layers);
         layers.flag("cluster", self.cluster.clone());
         layers.flag("secret_file", self.secret_file.clone());
         layers.flag("dir", self.dir.clone());

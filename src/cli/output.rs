@@ -1,6 +1,7 @@
 //! What the verbs print.
 
 use std::io::Write;
+use std::time::{Duration, Instant};
 
 use super::failure::Failure;
 
@@ -18,4 +19,20 @@ pub(crate) fn call(work: impl Future<Output = Result<String, Failure>>) -> Resul
 pub(crate) fn say(line: &str) {
     let mut out = std::io::stdout().lock();
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
+}
+
+/// Awaits long work. After a second, and every ten from then on, it says on stderr what it waits for.
+pub(crate) async fn with_progress<T>(
+    what: impl Fn() -> String,
+    work: impl Future<Output = T>,
+) -> T {
+    let (began, mut patience) = (Instant::now(), Duration::from_secs(1));
+    tokio::pin!(work);
+    loop {
+        if let Ok(done) = tokio::time::timeout(patience, &mut work).await {
+            return done;
+        }
+        eprintln!("waiting: {} ({} s)", what(), began.elapsed().as_secs());
+        patience = Duration::from_secs(10);
+    }
 }

@@ -6,7 +6,7 @@
 //! public listener, then leadership and the disk, the cluster listener last.
 
 use std::io;
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::failure::Failure;
 use super::frame::Frame;
 use super::health::Health;
 use super::output::say;
-use super::{demo, ports, secret};
+use super::{demo, encryption, ports, secret};
 use crate::bot::{Bot, BotBuilder, BotError, Coordination};
 use crate::config::{Beginning, HostPort, Settings};
 use crate::coordinator::{CoordinatorOptions, Sticky};
@@ -27,16 +27,24 @@ use crate::provider::webchat;
 use crate::provider::webchat::Webchat;
 use crate::raft::{Node, NodeError, NodeLimits, NodeOptions, OpenError, Secret, Start, Timing};
 use crate::store::GroupStore;
+use crate::tls::{Mode, Tls};
 use crate::types::{Prefix, ReplicaId};
 use crate::{http, supervise};
 
 /// The demo bot's prefix in the group.
 const PREFIX: &str = "demo";
-/// How long the bot may take to end what it does and give it back, beyond `settle`.
+/// Idempotency keys that each prefix has room for. They are kept for a quarter of an hour, and a program that handles
+/// a message by the HTTP API uses two: this is enough for 500 messages a second. Each takes some 300 bytes.
+const IDEMPOTENCY_KEYS_MAX: u32 = 1_000_000;
+/// What `up` tells nodes that it starts again whenever they end.
+pub(crate) const UNDER_UP: &str = "--under-up";
+/// How long the bot may take to end what it does and give it back, beyond `stop_within`.
 const BOT_STOP: Duration = Duration::from_secs(5);
 /// How long a node stays, once its own bot has stopped, for peers that are being stopped too:
 /// without its vote they could not close their sessions.
 const LINGER: Duration = Duration::from_millis(500);
+/// Signals that come within this time are one order.
+const SAME_ORDER: Duration = Duration::from_secs(1);
 /// Longer than any process runs.
 const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
 /// How long leadership and disk may take.
@@ -47,19 +55,24 @@ pub(crate) fn run(
     flows: impl FnOnce(BotBuilder) -> BotBuilder,
     frame: Frame,
 ) -> Result<(), Failure> {
+    let frame = if settings.demo_webhook { frame } else { Frame::Own };
     supervise::attach().map_err(|error| Failure::Other(error.to_string()))?;
     http::descriptors::raise().map_err(|error| Failure::Other(error.to_string()))?;
+    let runtime = runtime()?;
+    let done = runtime.block_on(life(settings, flows, frame));
+    // What still blocks on a disk is not waited for: everything acknowledged is synced.
+    runtime.shutdown_timeout(Duration::from_secs(1));
+    done
+}
+
+/// The runtime of a process that is a node.
+pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     // The allocator's regions in huge pages make an idle node 100 MiB instead of 43, and the kernel
     // frees a killed process's memory before it closes its sockets: lean is fast to fail over. A
     // kernel that cannot say so has none.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime =
-        runtime.map_err(|error| Failure::Other(format!("cannot start a runtime: {error}")))?;
-    let done = runtime.block_on(life(settings, flows, frame));
-    // What still blocks on a disk is not waited for: everything acknowledged is synced.
-    runtime.shutdown_timeout(Duration::from_secs(1));
-    done
+    runtime.map_err(|error| Failure::Other(format!("cannot start a runtime: {error}")))
 }
 
 /// The listeners, bound before anything else: a port that is taken is the commonest mistake.
@@ -77,30 +90,55 @@ async fn life(
     let mut signals = Signals::catch()?;
     let name = name(settings)?;
     let ports = bind(settings)?;
+    let keys = Keys::read(settings, &ports.advertise)?;
     let node = tokio::select! {
-        node = open(settings, &name, &ports.advertise) => node?,
+        node = open(settings, &name, &ports.advertise, &keys) => node?,
         // It may be waiting for room on its disk. It serves nobody yet.
         () = signals.next() => return Ok(()),
     };
     // The directory is ours now, and with it the file that says so.
     let pid_file = PidFile::write(&settings.dir)?;
-    let mut parts = Parts::start(settings, node, ports, flows, frame).await?;
-    say(&format!("{name} serves: public http://{}, cluster {}", parts.public, parts.cluster));
+    let mut parts = Parts::start(settings, node, ports, keys, flows, frame).await?;
+    let local =
+        |host: &str| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    if frame == Frame::Demo && !settings.witness && !local(&settings.public.host) {
+        tracing::warn!(
+            "/webhooks/demo is open: whoever reaches {} speaks to the bot as any chat there; close it \
+             with demo_webhook = false",
+            parts.public
+        );
+    }
+    match settings.witness {
+        true => say(&format!("{name} votes: cluster {}", parts.cluster)),
+        false => {
+            say(&format!(
+                "{name} serves: public http://{}, cluster {}",
+                parts.public, parts.cluster
+            ));
+        }
+    }
     let ended = tokio::select! {
         () = signals.next() => Ok(()),
         ended = parts.ended() => Err(ended),
     };
     if ended.is_ok() {
         tracing::info!("stopping");
-        // Whoever asks twice does not want to wait.
+        // Whoever asks twice does not want to wait. But systemd tells parent and child, and the parent
+        // passes it on: that is one order.
         tokio::spawn(async move {
+            let same = async {
+                loop {
+                    signals.next().await
+                }
+            };
+            let _ = tokio::time::timeout(SAME_ORDER, same).await;
             signals.next().await;
             std::process::exit(130);
         });
     }
     // Where the node cannot commit any more, waiting for what runs saves nothing.
     let halted = matches!(ended, Err(Failure::TooOld(_) | Failure::Directory(_)));
-    parts.stop(if halted { BOT_STOP } else { settings.settle + BOT_STOP }).await;
+    parts.stop(if halted { BOT_STOP } else { settings.stop_within + BOT_STOP }).await;
     drop(pid_file);
     ended
 }
@@ -117,7 +155,10 @@ fn name(settings: &Settings) -> Result<String, Failure> {
 }
 
 fn bind(settings: &Settings) -> Result<Ports, Failure> {
-    let public = ports::bind("public listener", &settings.public)?;
+    // A witness has nobody to serve.
+    let nowhere = HostPort { host: "127.0.0.1".to_owned(), port: 0 };
+    let public = if settings.witness { &nowhere } else { &settings.public };
+    let public = ports::bind("public listener", public)?;
     let cluster = ports::bind("cluster listener", &settings.cluster)?;
     let advertise = match &settings.advertise {
         Some(advertise) => advertise.clone(),
@@ -141,12 +182,33 @@ fn local(listener: &TcpListener) -> Result<(String, u16), Failure> {
     Ok((address.to_string(), address.port()))
 }
 
-async fn open(settings: &Settings, name: &str, advertise: &HostPort) -> Result<Node, Failure> {
-    let path = secret::path(settings);
-    if settings.beginning == Beginning::Bootstrap {
-        secret::make(&path)?;
+/// What the node shows its peers and asks of them.
+struct Keys {
+    secret: Secret,
+    tls: Tls,
+}
+
+impl Keys {
+    fn read(settings: &Settings, advertise: &HostPort) -> Result<Self, Failure> {
+        let path = secret::path(settings);
+        if settings.beginning == Beginning::Bootstrap {
+            secret::make(&path)?;
+        }
+        let settings = Settings { advertise: Some(advertise.clone()), ..settings.clone() };
+        let held = encryption::read(&settings);
+        let secret = secret::read(&path)?;
+        let tls = encryption::of(&settings, &secret)?;
+        tokio::spawn(encryption::follow(settings, held, secret.clone(), tls.clone()));
+        Ok(Self { secret, tls })
     }
-    let secret: Secret = secret::read(&path)?;
+}
+
+async fn open(
+    settings: &Settings,
+    name: &str,
+    advertise: &HostPort,
+    keys: &Keys,
+) -> Result<Node, Failure> {
     let start = match &settings.beginning {
         Beginning::Bootstrap => Start::Bootstrap,
         Beginning::Join(member) => Start::Join(vec![member.to_string()]),
@@ -169,9 +231,11 @@ async fn open(settings: &Settings, name: &str, advertise: &HostPort) -> Result<N
             dedupe_ids_max: settings.dedupe_ids,
             // At most a year.
             dedupe_ms: settings.dedupe_window.as_millis() as u64,
+            idempotency_keys_max: IDEMPOTENCY_KEYS_MAX,
             ..crate::machine::Limits::default()
         },
-        ..NodeOptions::new(name, &settings.dir, advertise.to_string(), secret)
+        tls: keys.tls.clone(),
+        ..NodeOptions::new(name, &settings.dir, advertise.to_string(), keys.secret.clone())
     };
     Node::open(options).await.map_err(refused)
 }
@@ -199,6 +263,7 @@ struct Parts {
     public: String,
     cluster: String,
     stop: Stop,
+    stop_within: Duration,
 }
 
 /// In the order they are used.
@@ -215,40 +280,88 @@ impl Parts {
         settings: &Settings,
         node: Node,
         ports: Ports,
+        Keys { secret, tls }: Keys,
         flows: impl FnOnce(BotBuilder) -> BotBuilder,
         frame: Frame,
     ) -> Result<Self, Failure> {
         let stop = Stop::default();
         let (public, _) = local(&ports.public)?;
         let (cluster, _) = local(&ports.cluster)?;
-        let secret = secret::read(&secret::path(settings))?;
         let doors = http::descriptors::Doors::new();
         let health = Arc::new(Health::new(node.clone(), doors.clone()));
+        let operated = http::operate::Operated::default();
+        let console = http::console::Console::new(
+            node.clone(),
+            operated.clone(),
+            secret.clone(),
+            std::env::args_os().any(|argument| argument == UNDER_UP),
+        );
+        let bots = (!settings.witness).then(|| operated.clone());
+        let drains = http::drain::Drains::new(node.clone(), bots);
         let app = http::cluster::router(http::cluster::Parts {
             group: node.as_group(),
-            routes: node.router(),
+            routes: node
+                .router()
+                .merge(http::operate::router(operated.clone()))
+                .merge(drains.router())
+                .merge(console.router()),
             probe: health.clone(),
             secret,
             options: http::coordination::Options { stop: stop.calls.clone(), ..Default::default() },
             calls_max: doors.budget.calls,
         });
+        let app = if tls.mode() == Mode::Require { http::encrypted::require_tls(app) } else { app };
         // Peers have to reach this node before it can belong to a group.
-        let cluster_listener = listen(ports.cluster, app, doors.cluster, &stop.cluster)?;
+        let cluster_listener = listen(ports.cluster, tls, app, doors.cluster, &stop.cluster)?;
 
+        if settings.witness {
+            health.bot_is_ready();
+            let waits = |stop: &CancellationToken| stop.clone().cancelled_owned();
+            let (bot, listener) = (waits(&stop.bot), waits(&stop.public));
+            return Ok(Self {
+                node,
+                bot: tokio::spawn(async {
+                    bot.await;
+                    Ok(())
+                }),
+                public_listener: tokio::spawn(async {
+                    listener.await;
+                    Ok(())
+                }),
+                cluster_listener,
+                public: "nobody".to_owned(),
+                cluster,
+                stop,
+                stop_within: settings.stop_within,
+            });
+        }
         let bot = bot(settings, &node, flows, frame).await?;
+        console.follow(&bot);
+        operated.set(bot.clone(), node.as_group(), prefix()?);
         health.watch(bot.clone());
         let app = public_app(settings, (&bot, frame), &public, doors.pages, &stop)?;
-        let public_listener = listen(ports.public, app, doors.public, &stop.public)?;
+        let public_listener = listen(ports.public, Tls::off(), app, doors.public, &stop.public)?;
         let asked = stop.bot.clone();
         let running = bot.clone();
         let running = tokio::spawn(async move { running.run_until(asked.cancelled()).await });
         tokio::spawn(async move {
-            bot.ready().await;
+            // Not `ready()`: a standby of a polled service is one that may be counted on.
+            bot.started().await;
             health.bot_is_ready();
-            tracing::info!("the bot takes messages");
+            tracing::info!("the bot runs");
         });
         let bot = running;
-        Ok(Self { node, bot, public_listener, cluster_listener, public, cluster, stop })
+        let stop_within = settings.stop_within;
+        Ok(Self {
+            node,
+            bot,
+            public_listener,
+            cluster_listener,
+            public,
+            cluster,
+            stop,
+            stop_within,
+        })
     }
 
     /// Returns when something ended that should not have.
@@ -305,7 +418,9 @@ impl Parts {
     async fn linger(&self) {
         let others = || {
             let status = self.node.status();
-            status.sessions.iter().any(|session| Some(session.node_id) != status.node_id)
+            // Those of bots that embed no node stay.
+            let mut others = status.sessions.iter().filter(|session| session.node_id != 0);
+            others.any(|session| Some(session.node_id) != status.node_id)
         };
         let gone = async {
             while others() {
@@ -313,6 +428,12 @@ impl Parts {
             }
         };
         let _ = tokio::time::timeout(LINGER, gone).await;
+        let done = async {
+            while self.node.is_needed_for_a_stop() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let _ = tokio::time::timeout(self.stop_within, done).await;
     }
 }
 
@@ -342,8 +463,9 @@ async fn copied(node: &Node) -> String {
 
 fn listen(
     listener: TcpListener,
+    tls: Tls,
     app: axum::Router,
-    places: http::places::Places,
+    places: http::connection_slots::ConnectionSlots,
     stop: &CancellationToken,
 ) -> Result<JoinHandle<io::Result<()>>, Failure> {
     let listener = listener
@@ -351,7 +473,7 @@ fn listen(
         .and_then(|()| tokio::net::TcpListener::from_std(listener))
         .map_err(|error| Failure::Other(format!("cannot use a listener: {error}")))?;
     let limits = http::listen::Limits { grace: Duration::from_secs(1), ..Default::default() };
-    Ok(tokio::spawn(http::listen::serve_in(places, listener, app, limits, stop.clone())))
+    Ok(tokio::spawn(http::listen::serve_with(tls, places, listener, app, limits, stop.clone())))
 }
 
 async fn bot(
@@ -360,13 +482,13 @@ async fn bot(
     flows: impl FnOnce(BotBuilder) -> BotBuilder,
     frame: Frame,
 ) -> Result<Bot, Failure> {
-    let prefix = Prefix::new(PREFIX).map_err(|error| Failure::Other(error.to_string()))?;
-    let store = GroupStore::new(node.as_group(), prefix);
+    let store = GroupStore::new(node.as_group(), prefix()?);
     let options =
         CoordinatorOptions { lease: settings.lease, replica_id: Some(ReplicaId::random()) };
     let coordination = Coordination::new(store.coordinator(options))
         .turn_wait(settings.turn_wait)
         .settle(settings.settle)
+        .stop_within(settings.stop_within)
         .sticky(settings.sticky.then(Sticky::default));
     if frame == Frame::Demo {
         let bot = demo::bot(store, coordination, settings.reply_url.clone(), flows).await;
@@ -409,6 +531,11 @@ fn public_app(
     Ok(http::public::webhooks(webhooks)
         .merge(http::webchat::router_within(bot.store(), page, pages))
         .layer(http::webchat::cors(nodes)))
+}
+
+/// What the bot's names are under in the group.
+fn prefix() -> Result<Prefix, Failure> {
+    Prefix::new(PREFIX).map_err(|error| Failure::Other(error.to_string()))
 }
 
 /// The process id, for scripts; gone with a clean end (and removed by `up` otherwise).

@@ -34,11 +34,16 @@ pub(crate) fn read(path: &Path) -> Result<Secret, Failure> {
 
 /// Makes a secret where there is none. Two that start at once get the same one.
 pub(crate) fn make(path: &Path) -> Result<(), Failure> {
-    if path.exists() {
-        return Ok(());
+    match path.exists() {
+        true => Ok(()),
+        false => write(path, Secret::random().reveal()),
     }
+}
+
+/// Writes the file, unless somebody has done so meanwhile.
+pub(crate) fn write(path: &Path, secrets: &str) -> Result<(), Failure> {
     let fault = |error: std::io::Error| {
-        Failure::Directory(format!("cannot make the cluster secret {}: {error}", path.display()))
+        Failure::Directory(format!("cannot write the cluster secret {}: {error}", path.display()))
     };
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     std::fs::create_dir_all(dir).map_err(fault)?;
@@ -51,21 +56,51 @@ pub(crate) fn make(path: &Path) -> Result<(), Failure> {
         .mode(0o600)
         .open(&draft)
         .map_err(fault)?;
-    let text = format!("{}\n", Secret::random().reveal());
-    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(fault)?;
-    // A link fails where the name exists: the first secret stays.
-    let made = std::fs::hard_link(&draft, path);
-    std::fs::remove_file(&draft).map_err(fault)?;
-    match made {
+    file.write_all(format!("{secrets}\n").as_bytes())
+        .and_then(|()| file.sync_all())
+        .map_err(fault)?;
+    let written = place(&draft, path, |from, to| std::fs::hard_link(from, to));
+    // A move has taken it away.
+    let _ = std::fs::remove_file(&draft);
+    match written {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(()),
         Err(error) => Err(fault(error)),
         Ok(()) => File::open(dir).and_then(|dir| dir.sync_all()).map_err(fault),
     }
 }
 
+/// Gives a file its name where nobody has it: the first secret stays. By a link, or, on disks that have none
+/// (exFAT, shared folders), by a move.
+fn place(
+    draft: &Path,
+    path: &Path,
+    link: impl FnOnce(&Path, &Path) -> std::io::Result<()>,
+) -> std::io::Result<()> {
+    match link(draft, path) {
+        Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
+            let flags = rustix::fs::RenameFlags::NOREPLACE;
+            Ok(rustix::fs::renameat_with(rustix::fs::CWD, draft, rustix::fs::CWD, path, flags)?)
+        }
+        done => done,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn report_p14_a_disk_without_links_keeps_the_first_secret_too() {
+        let dir = tempfile::tempdir().unwrap();
+        let (a, b, path) = (dir.path().join("a"), dir.path().join("b"), dir.path().join("secret"));
+        std::fs::write(&a, "first").unwrap();
+        std::fs::write(&b, "second").unwrap();
+        let none = |_: &Path, _: &Path| Err(std::io::Error::from(std::io::ErrorKind::Unsupported));
+        place(&a, &path, none).unwrap();
+        let again = place(&b, &path, none).unwrap_err();
+        assert_eq!(again.kind(), std::io::ErrorKind::AlreadyExists);
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), "first");
+    }
 
     #[test]
     fn n1_the_secret_is_made_once_and_for_its_owner_only() {

@@ -16,7 +16,7 @@ use crate::config::Settings;
 use crate::supervise::{self, Event, Options, Order, Output, Spec};
 
 use super::failure::Failure;
-use super::up::{GRACE, describe};
+use super::up::{describe, grace};
 
 /// Runs the verb on the calling thread, which has to be the main one (see [`crate::supervise`]).
 pub(crate) fn supervise(settings: &Settings, command: &[String]) -> Result<(), Failure> {
@@ -36,7 +36,7 @@ pub(crate) fn supervise(settings: &Settings, command: &[String]) -> Result<(), F
             pid_file: None,
         }],
         restart: settings.restart,
-        grace: settings.settle + GRACE,
+        grace: grace(settings),
         report: settings.supervise,
         hang_kill: settings.hang_kill,
     };

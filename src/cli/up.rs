@@ -20,18 +20,25 @@ use tokio::sync::{mpsc, watch};
 use super::client::Client;
 use super::failure::Failure;
 use super::output::say;
-use super::{ports, secret};
+use super::{encryption, ports, secret};
 use crate::config::{HostPort, Settings};
+use crate::http::console;
 use crate::raft::{OpenError, Role};
 use crate::supervise::{Event, Order, Output, Spec};
 use crate::{raft, supervise};
 
-/// How long a node may take to end by itself beyond `settle`: longer than its own bound.
-pub(crate) const GRACE: Duration = Duration::from_secs(20);
+/// How long a node may take to end beyond what it waits for steps: longer than its own bound.
+const GRACE: Duration = Duration::from_secs(20);
 /// Distance of two looks at a starting group.
 const LOOK: Duration = Duration::from_millis(50);
 /// After this long without `ready`, say what is missing.
 const PATIENCE: Duration = Duration::from_secs(15);
+
+/// How long a node that was told to stop is given before it is killed. It waits for its own steps, and then for
+/// those of peers that stop with it.
+pub(crate) fn grace(settings: &Settings) -> Duration {
+    settings.settle.max(settings.stop_within.saturating_mul(2)).saturating_add(GRACE)
+}
 
 struct Plan {
     name: String,
@@ -58,15 +65,15 @@ pub(crate) fn up(settings: &Settings, config: Option<&Path>) -> Result<(), Failu
     let secret = secret::read(&secret_path)?;
     let program = std::env::current_exe()
         .map_err(|error| Failure::Other(format!("cannot find this program's file: {error}")))?;
-    let clients = plans
-        .iter()
-        .map(|plan| Client::with_secret(plan.cluster.dialled_here(), secret.clone()))
-        .collect::<Result<Vec<_>, _>>()?;
+    let tls = encryption::of(settings, &secret)?;
+    let client =
+        |plan: &Plan| Client::with(plan.cluster.dialled_here(), secret.clone(), tls.clone());
+    let clients: Vec<Client> = plans.iter().map(client).collect();
     let children = plans.iter().map(|plan| child(settings, config, &plans, plan, &program));
     let options = supervise::Options {
         children: children.collect(),
         restart: settings.restart,
-        grace: settings.settle + GRACE,
+        grace: grace(settings),
         report: settings.supervise,
         hang_kill: settings.hang_kill,
     };
@@ -177,7 +184,17 @@ fn child(
     add("--dedupe-ids", settings.dedupe_ids.to_string());
     add("--snapshot-every", settings.snapshot_every.to_string());
     add("--snapshot-every-bytes", settings.snapshot_every_bytes.to_string());
+    add(
+        "--stop-within",
+        humantime::format_duration(settings.stop_within).to_string().replace(' ', ""),
+    );
     add("--log", settings.log.clone());
+    add("--tls", settings.tls.to_string());
+    if let Some(files) = &settings.tls_files {
+        add("--tls-cert", files.certificate.display().to_string());
+        add("--tls-key", files.key.display().to_string());
+        add("--tls-ca", files.authorities.display().to_string());
+    }
     if let Some(url) = &settings.reply_url {
         add("--reply-url", url.clone());
     }
@@ -186,6 +203,12 @@ fn child(
     }
     if !settings.sticky {
         arguments.push("--no-sticky".to_owned());
+    }
+    if settings.restart {
+        arguments.push(super::run::UNDER_UP.to_owned());
+    }
+    if !settings.demo_webhook {
+        arguments.push("--no-demo-webhook".to_owned());
     }
     if !settings.demote_on_stop {
         arguments.push("--no-demote-on-stop".to_owned());
@@ -350,6 +373,10 @@ fn banner(settings: &Settings, plans: &[Plan]) {
         settings.cluster.dialled_here(),
         settings.dir.display()
     ));
+    if let Ok(secret) = secret::read(&secret::path(settings)) {
+        let link = console::link(&settings.cluster.dialled_here().to_string(), &secret);
+        lines.push(format!("  console  {link}"));
+    }
     lines.push("  Ctrl-C stops all nodes; their data stays".to_owned());
     for line in lines {
         say(&line);

@@ -70,7 +70,7 @@ pub(crate) fn bytes(valid: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// What decodes says the same after it was encoded and decoded once more.
-pub(crate) fn settles<T: Serialize + DeserializeOwned>(payload: &[u8]) {
+pub(crate) fn survives_a_round_trip<T: Serialize + DeserializeOwned>(payload: &[u8]) {
     let Ok(value) = super::decode::<T>(payload) else { return };
     let encode = |value: &T| {
         let mut bytes = Vec::new();

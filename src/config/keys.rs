@@ -42,6 +42,23 @@ pub const KEYS: &[Key] = &[
         "`run`: public addresses of all nodes; the chat page changes over to them",
     ),
     key("secret_file", "DIR/secret", "file that holds the cluster secret; mode 0600"),
+    key(
+        "tls",
+        "prefer",
+        "whether the cluster listener and those who ask it encrypt: `off`, `prefer` = with whoever can, \
+         `require` = the rest is refused",
+    ),
+    key(
+        "tls_cert",
+        "made of the secret",
+        "certificate of this node, where you have an authority of your own",
+    ),
+    key("tls_key", "made of the secret", "its key; mode 0600"),
+    key(
+        "tls_ca",
+        "made of the secret",
+        "certificates of the authorities that nodes and operators believe",
+    ),
     key("reply_url", "none", "where the demo webhook POSTs its replies; unset, they are listed"),
     key("lease", "15s", "how long a silent replica keeps its chats; 500ms to 1h"),
     key("turn_wait", "2m", "how long a message waits for its turn before an error is raised"),
@@ -101,6 +118,17 @@ pub const KEYS: &[Key] = &[
         "64MiB",
         "bytes of log after which a snapshot is built, or as many as the last one has; `off` = entries \
          alone decide",
+    ),
+    key(
+        "demo_webhook",
+        "true",
+        "`run`, `up`: `/webhooks/demo` takes what anybody posts who reaches it (`--no-demo-webhook`)",
+    ),
+    key("witness", "false", "`run`: votes and keeps the log, and runs no bot (`--witness`)"),
+    key(
+        "stop_within",
+        "8s",
+        "how long a stop waits for steps that run; then they are cut, and others go on with them",
     ),
     key(
         "log",

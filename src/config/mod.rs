@@ -9,7 +9,9 @@
 //! never passed over; what [`Settings`] holds is possible (ranges, addresses, names are checked).
 
 mod address;
+mod encryption;
 mod keys;
+mod providers;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,6 +23,9 @@ use toml::de::{DeTable, DeValue};
 
 pub use address::HostPort;
 pub use keys::{KEYS, Key, find};
+pub use providers::ProviderTable;
+
+use crate::tls;
 
 /// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +36,17 @@ pub enum Place {
     Variable(String),
     /// A flag of the command line.
     Flag(String),
+}
+
+impl Place {
+    /// Which layer it is of; a higher one wins.
+    fn rank(&self) -> u8 {
+        match self {
+            Self::Line(..) => 1,
+            Self::Variable(_) => 2,
+            Self::Flag(_) => 3,
+        }
+    }
 }
 
 impl fmt::Display for Place {
@@ -97,6 +113,16 @@ pub enum Error {
         /// Where the other is.
         other_place: Place,
     },
+    /// A provider's table is not what its provider needs.
+    #[error("{place}: provider `{provider}`: {why}")]
+    Provider {
+        /// Where.
+        place: Place,
+        /// The provider's id.
+        provider: String,
+        /// What is wrong.
+        why: String,
+    },
     /// A key that is needed.
     #[error("`{key}` is not set: {why}")]
     Missing {
@@ -117,6 +143,7 @@ struct Given {
 #[derive(Clone, Debug, Default)]
 pub struct Layers {
     values: BTreeMap<&'static str, Given>,
+    providers: Vec<ProviderTable>,
 }
 
 impl Layers {
@@ -140,6 +167,11 @@ impl Layers {
             why: error.message().to_owned(),
         })?;
         for (name, value) in table.get_ref() {
+            if name.get_ref() == "providers" {
+                let at = name.span().start;
+                self.providers = ProviderTable::all(value.get_ref(), &place, at)?;
+                continue;
+            }
             let key = known(name.get_ref(), || place(name.span().start))?;
             let place = place(value.span().start);
             let text = plain(value.get_ref()).ok_or_else(|| Error::Impossible {
@@ -161,13 +193,23 @@ impl Layers {
     ) -> Result<(), Error> {
         for (name, text) in variables {
             let Some(rest) = name.strip_prefix("BOTMESH_") else { continue };
-            if rest.starts_with('_') || rest == "CONFIG" {
+            if rest.starts_with('_') || rest == "CONFIG" || is_service_link(rest) {
                 continue;
             }
             let key = known(&rest.to_ascii_lowercase(), || Place::Variable(name.clone()))?;
+            if text.trim().is_empty() {
+                // It says "none", also where the file says something.
+                self.values.remove(key.name);
+                continue;
+            }
             self.values.insert(key.name, Given { text, place: Place::Variable(name) });
         }
         Ok(())
+    }
+
+    /// The providers that the file names.
+    pub fn providers(&self) -> &[ProviderTable] {
+        &self.providers
     }
 
     /// Sets a key by its flag, where the flag was given.
@@ -198,6 +240,20 @@ impl Layers {
     }
 }
 
+/// Whether Kubernetes or Docker made this variable, for a service or container that is called like the
+/// program: `SERVICE_HOST`, `PORT_8101_TCP_ADDR`.
+fn is_service_link(rest: &str) -> bool {
+    let parts: Vec<&str> = rest.split('_').collect();
+    let service = parts.windows(2).any(|pair| matches!(pair, ["SERVICE", "HOST" | "PORT"]));
+    let port = parts.iter().position(|part| *part == "PORT").map(|at| &parts[at + 1..]);
+    let link = port.is_some_and(|rest| match rest {
+        [] => true,
+        [number, "TCP" | "UDP" | "SCTP", ..] => number.parse::<u16>().is_ok(),
+        _ => false,
+    });
+    service || link
+}
+
 fn known(name: &str, place: impl FnOnce() -> Place) -> Result<&'static Key, Error> {
     find(name).ok_or_else(|| Error::Unknown {
         place: place(),
@@ -213,7 +269,11 @@ fn known(name: &str, place: impl FnOnce() -> Place) -> Result<&'static Key, Erro
 fn plain(value: &DeValue<'_>) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.to_string()),
-        DeValue::Integer(number) => Some(number.as_str().to_owned()),
+        // `0x1F` is thirty-one, as everywhere in TOML.
+        DeValue::Integer(number) => {
+            let digits = number.as_str().replace('_', "");
+            i64::from_str_radix(&digits, number.radix()).ok().map(|number| number.to_string())
+        }
         DeValue::Boolean(yes) => Some(yes.to_string()),
         DeValue::Array(items) => {
             let items: Option<Vec<String>> =
@@ -254,6 +314,10 @@ pub struct Settings {
     pub public_peers: Vec<HostPort>,
     /// The file with the secret; `None` = `secret` in the data directory.
     pub secret_file: Option<PathBuf>,
+    /// Whether the cluster listener encrypts.
+    pub tls: tls::Mode,
+    /// Certificates of an authority of one's own; `None` = the group makes them of its secret.
+    pub tls_files: Option<tls::Files>,
     /// Where the demo POSTs replies.
     pub reply_url: Option<String>,
     /// The lease of this replica's session.
@@ -290,6 +354,12 @@ pub struct Settings {
     pub snapshot_every: u64,
     /// Bytes of log after which a snapshot is built; 0 = entries alone decide.
     pub snapshot_every_bytes: u64,
+    /// Whether the demo's webhook takes messages.
+    pub demo_webhook: bool,
+    /// Whether it votes and keeps the log, and runs no bot.
+    pub witness: bool,
+    /// How long a stop waits for what runs.
+    pub stop_within: Duration,
     /// The log filter.
     pub log: String,
 }
@@ -310,6 +380,8 @@ impl Settings {
             advertise: layers.read("advertise", advertised)?,
             public_peers: layers.read("public_peers", addresses)?.unwrap_or_default(),
             secret_file: layers.read("secret_file", path)?,
+            tls: layers.read("tls", str::parse)?.unwrap_or_default(),
+            tls_files: encryption::files(layers)?,
             reply_url: layers.read("reply_url", url)?,
             lease: duration(layers, "lease", "15s", LEASE)?,
             turn_wait: duration(layers, "turn_wait", "2m", WAIT)?,
@@ -338,6 +410,9 @@ impl Settings {
                 .read("snapshot_every", |text| number(text, 50..=1_000_000_000))?
                 .unwrap_or(50_000) as u64,
             snapshot_every_bytes: layers.read("snapshot_every_bytes", bytes)?.unwrap_or(64 << 20),
+            demo_webhook: layers.read("demo_webhook", boolean)?.unwrap_or(true),
+            witness: layers.read("witness", boolean)?.unwrap_or(false),
+            stop_within: duration(layers, "stop_within", "8s", WAIT)?,
             log: layers.read("log", filter)?.unwrap_or_else(|| "info,openraft=warn".to_owned()),
         })
     }
@@ -379,8 +454,20 @@ fn beginning(layers: &Layers) -> Result<Beginning, Error> {
         ("join", join.is_some()),
         ("bootstrap_expect", expect.is_some()),
     ];
-    let mut asked = asked.iter().filter(|(_, given)| *given).map(|(key, _)| *key);
-    if let (Some(first), Some(second)) = (asked.next(), asked.next())
+    let mut asked: Vec<&'static str> =
+        asked.iter().filter(|(_, given)| *given).map(|(key, _)| *key).collect();
+    // As with one key, a later layer wins over an earlier one: `up` founds its group by flags, whatever a
+    // file says that it shares with single nodes.
+    let rank = |key: &&'static str| layers.place(key).map_or(0, |place| place.rank());
+    let newest = asked.iter().map(rank).max();
+    asked.retain(|key| Some(rank(key)) == newest);
+    let (bootstrap, join, expect) = (
+        bootstrap && asked.contains(&"bootstrap"),
+        join.filter(|_| asked.contains(&"join")),
+        expect.filter(|_| asked.contains(&"bootstrap_expect")),
+    );
+    let peers = peers.filter(|_| expect.is_some() || asked.is_empty());
+    if let [first, second, ..] = asked[..]
         && let (Some(place), Some(other_place)) = (layers.place(second), layers.place(first))
     {
         return Err(Error::Contradiction { place, key: second, other: first, other_place });
@@ -413,7 +500,16 @@ fn name(text: &str) -> Result<String, String> {
 }
 
 fn path(text: &str) -> Result<PathBuf, String> {
-    if text.is_empty() { Err("give a path".to_owned()) } else { Ok(PathBuf::from(text)) }
+    // As a shell has it; in a file or a variable no shell has seen it.
+    let home =
+        || std::env::home_dir().ok_or("~ stands for a home, and there is none; write the path");
+    match text.strip_prefix('~') {
+        _ if text.is_empty() => Err("give a path".to_owned()),
+        None => Ok(PathBuf::from(text)),
+        Some("") => Ok(home()?),
+        Some(rest) if rest.starts_with('/') => Ok(home()?.join(rest.trim_start_matches('/'))),
+        Some(_) => Err("write the whole path, or begin it with ~/".to_owned()),
+    }
 }
 
 fn advertised(text: &str) -> Result<HostPort, String> {

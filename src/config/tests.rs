@@ -104,3 +104,42 @@ fn addresses_print_as_they_are_read() {
     assert_eq!(base.nth(1).unwrap().port, 65535);
     assert_eq!(base.nth(2), None);
 }
+
+#[test]
+fn report_p1_the_environment_belongs_to_others_too() {
+    let read = |variables: &[(&str, &str)]| {
+        let mut layers = Layers::default();
+        layers.text(Path::new("f"), "join = \"a:1\"\n").unwrap();
+        let variables = variables.iter().map(|(n, t)| ((*n).to_owned(), (*t).to_owned()));
+        layers.environment(variables)?;
+        Settings::from_layers(&layers)
+    };
+    // What Kubernetes makes for services named `botmesh` and `botmesh-public`, and Docker for a link.
+    let links = [
+        ("BOTMESH_SERVICE_HOST", "10.96.0.7"),
+        ("BOTMESH_SERVICE_PORT_HTTP", "8101"),
+        ("BOTMESH_PORT", "tcp://10.96.0.7:8101"),
+        ("BOTMESH_PORT_8101_TCP_ADDR", "10.96.0.7"),
+        ("BOTMESH_PUBLIC_SERVICE_PORT", "80"),
+        ("BOTMESH_PUBLIC_PORT_80_TCP", "tcp://10.96.0.8:80"),
+    ];
+    assert!(matches!(read(&links).unwrap().beginning, Beginning::Join(_)));
+    assert_eq!(read(&[("BOTMESH_JOIN", "")]).unwrap().beginning, Beginning::Member);
+    assert!(read(&[("BOTMESH_PORTS", "1")]).is_err(), "a setting that there is not");
+}
+
+#[test]
+fn report_p19_a_setting_is_what_its_writer_means() {
+    assert_eq!(from_text("nodes = 0b11").unwrap().nodes, 3);
+    assert_eq!(from_text("snapshot_every = 1_000").unwrap().snapshot_every, 1_000);
+    let home = std::env::home_dir().unwrap();
+    assert_eq!(from_text("dir = \"~/bot\"").unwrap().dir, home.join("bot"));
+    assert!(fault("dir = \"~ann/bot\"").contains("~/"));
+    // A file shared by `up` and single nodes.
+    let mut layers = Layers::default();
+    layers.text(Path::new("f"), "bootstrap = true\n").unwrap();
+    layers.flag("bootstrap_expect", Some("1".to_owned()));
+    layers.flag("peers", Some("127.0.0.1:9101".to_owned()));
+    let beginning = Settings::from_layers(&layers).unwrap().beginning;
+    assert!(matches!(beginning, Beginning::Expect(1, _)), "{beginning:?}");
+}

@@ -70,6 +70,36 @@ pub enum ContentError {
         /// What is wrong.
         why: &'static str,
     },
+    /// A file that cannot be read.
+    #[error("the file {path} cannot be read ({why}); it has to be on the machine that says it")]
+    File {
+        /// Where it should be.
+        path: String,
+        /// What the system says.
+        why: String,
+    },
+    /// A file with nothing in it.
+    #[error("the {kind} has 0 bytes; {platform} would show nothing")]
+    EmptyFile {
+        /// The platform.
+        platform: String,
+        /// What.
+        kind: Kind,
+    },
+    /// A file that is larger than the platform takes.
+    #[error(
+        "the {kind} has {bytes} bytes, and {platform} takes {max}; make it smaller, or send a link"
+    )]
+    LargeFile {
+        /// The platform.
+        platform: String,
+        /// What.
+        kind: Kind,
+        /// How many it has.
+        bytes: u64,
+        /// The bound.
+        max: u64,
+    },
     /// A place that is nowhere.
     #[error(
         "{latitude}, {longitude} is no place; give degrees north (-90 to 90) and east (-180 to 180)"

@@ -1,9 +1,10 @@
 //! What a platform takes of a content, at the call that says it (guarantees O2, O3).
 
 use super::error::ContentError;
-use super::platform::{Bound, Kind, Platform, Unit, Way};
+use super::media::Media;
+use super::platform::{Bound, Kind, Platform, Support, Unit};
 use super::run::Run;
-use super::said::{Button, Content, ID_BYTES_MAX, List, Location, Row, Section};
+use super::said::{Button, Change, Content, ID_BYTES_MAX, List, Location, Row, Section};
 use super::split::split;
 
 /// What opens a list that was made of buttons: no word, which would be in one language.
@@ -14,13 +15,14 @@ const OPENER: &str = "☰";
 /// stand there is refused.
 pub fn fit(content: &Content, platform: &Platform) -> Result<Vec<Content>, ContentError> {
     check(content, platform)?;
-    if platform.program || platform.takes_as_it_is(content) {
+    let says_nothing = content.change == Some(Change::Delete);
+    if platform.program || says_nothing || platform.takes_as_it_is(content) {
         return Ok(vec![content.clone()]);
     }
     for (there, kind) in
         [(content.template.is_some(), Kind::Template), (is_native(content, platform), Kind::Native)]
     {
-        if there && platform.way(kind) == Some(Way::Native) {
+        if there && platform.support(kind) == Some(Support::Native) {
             return Ok(vec![content.clone()]);
         }
     }
@@ -44,7 +46,12 @@ impl Content {
         }
         let platform = Platform::text_only("text");
         let parts = fit(self, &platform).unwrap_or_default();
-        parts.first().map_or_else(|| self.text.clone(), |part| part.text.clone())
+        let text = parts.first().map_or_else(|| self.text.clone(), |part| part.text.clone());
+        match &self.media {
+            // A file without an address is at least named.
+            Some(media) if text.is_empty() => media.file_name(),
+            _ => text,
+        }
     }
 }
 
@@ -82,8 +89,9 @@ fn check(content: &Content, platform: &Platform) -> Result<(), ContentError> {
         }
         check_url(url, platform)?;
     }
-    if let Some(url) = content.media.as_ref().and_then(|media| media.url.as_ref()) {
-        check_url(url, platform)?;
+    if let Some(media) = &content.media {
+        media.url.as_ref().map_or(Ok(()), |url| check_url(url, platform))?;
+        check_file(media, platform)?;
     }
     match &content.location {
         Some(Location { latitude, longitude, .. })
@@ -91,6 +99,20 @@ fn check(content: &Content, platform: &Platform) -> Result<(), ContentError> {
         {
             let (latitude, longitude) = (latitude.to_string(), longitude.to_string());
             Err(ContentError::Nowhere { latitude, longitude })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A file of the author's own: whether the platform takes it, and so much of it.
+fn check_file(media: &Media, platform: &Platform) -> Result<(), ContentError> {
+    let (name, kind) = (|| platform.name.clone(), Kind::of(media.kind));
+    let Some(file) = &media.file else { return Ok(()) };
+    match platform.file_max(kind) {
+        _ if file.bytes == 0 => Err(ContentError::EmptyFile { platform: name(), kind }),
+        Some(max) if file.bytes > max => {
+            let bytes = file.bytes;
+            Err(ContentError::LargeFile { platform: name(), kind, bytes, max })
         }
         _ => Ok(()),
     }
@@ -119,7 +141,7 @@ struct Fitting<'a> {
 
 impl Fitting<'_> {
     fn shows(&self, kind: Kind) -> bool {
-        self.platform.way(kind) == Some(Way::Native)
+        self.platform.support(kind) == Some(Support::Native)
     }
 
     fn unsupported(&self, kind: Kind, instead: &'static str) -> ContentError {
@@ -152,7 +174,11 @@ impl Fitting<'_> {
     fn media_as_text(&mut self) -> Result<(), ContentError> {
         let Some(media) = self.content.media.as_ref() else { return Ok(()) };
         let kind = Kind::of(media.kind);
-        if self.shows(kind) {
+        let takes = match media.is_file() {
+            true => self.platform.file_max(kind).is_some(),
+            false => self.shows(kind),
+        };
+        if takes {
             return Ok(());
         }
         let Some(url) = media.url.clone() else {
@@ -190,7 +216,9 @@ impl Fitting<'_> {
     fn links_as_text(&mut self) {
         let links = self.content.buttons.iter().filter(|button| button.url.is_some()).count();
         let alone = links == self.content.buttons.len() && self.content.list.is_none();
-        let together = alone || self.platform.buttons_with_links;
+        let count = self.content.buttons.len();
+        let together =
+            alone || (self.platform.buttons_with_links && count <= self.platform.buttons.0);
         let titled = self.platform.buttons.1;
         let fits = |button: &Button| titled.is_none_or(|title| title.holds(&button.title));
         if links <= self.platform.links && together && self.content.buttons.iter().all(fits) {
@@ -236,7 +264,9 @@ impl Fitting<'_> {
         let list = self.content.list.get_or_insert(List { opener, sections: Vec::new() });
         if !buttons.is_empty() {
             let rows = buttons.into_iter().map(|button| Row::new(button.id, button.title));
-            list.sections.insert(0, Section { title: String::new(), rows: rows.collect() });
+            // Where there are several, each has to have one.
+            let title = if list.sections.is_empty() { "" } else { OPENER };
+            list.sections.insert(0, Section { title: title.to_owned(), rows: rows.collect() });
         }
     }
 
@@ -277,10 +307,15 @@ impl Fitting<'_> {
     }
 
     fn parts(mut self) -> Result<Vec<Content>, ContentError> {
-        let said = self.said();
-        let Content { media, location, contact, buttons, list, quote, .. } = self.content;
+        let marked = self.platform.support(Kind::Markup) == Some(Support::Native);
+        let mut said = self.said();
+        if !marked {
+            // There is nothing that it has to be kept from.
+            said.iter_mut().for_each(|run| run.by_hand = true);
+        }
+        let Content { media, location, contact, buttons, list, quote, tag, change, .. } =
+            self.content;
         let pressed = !buttons.is_empty() || list.is_some();
-        let marked = self.platform.way(Kind::Markup) == Some(Way::Native);
         let mut parts = Vec::new();
         if location.is_some() {
             parts.push(Content { location, ..Content::default() });
@@ -322,7 +357,9 @@ impl Fitting<'_> {
         parts.extend(texts);
         if pressed {
             // What is pressed hangs on a message that says something.
-            let says = |part: &Content| !part.text.is_empty() || part.media.is_some();
+            let needs_text = self.platform.pressed.is_some() || list.is_some();
+            let says =
+                |part: &Content| !part.text.is_empty() || (part.media.is_some() && !needs_text);
             let Some(last) = parts.last_mut().filter(|last| says(last)) else {
                 return Err(ContentError::Empty { platform: self.platform.name.clone() });
             };
@@ -331,14 +368,14 @@ impl Fitting<'_> {
         let Some(first) = parts.first_mut() else {
             return Err(ContentError::Empty { platform: self.platform.name.clone() });
         };
-        first.quote = quote;
+        (first.quote, first.tag, first.change) = (quote, tag, change);
         Ok(parts)
     }
 }
 
 /// The text of a platform without markup: links show where they lead.
 fn plain_runs(content: &Content) -> Vec<Run> {
-    let mut runs = content.as_runs();
+    let runs = content.as_runs();
     let mut shown = String::new();
     for (n, run) in runs.iter().enumerate() {
         shown += &run.text;
@@ -348,9 +385,7 @@ fn plain_runs(content: &Content) -> Vec<Run> {
             shown = format!("{shown} ({url})");
         }
     }
-    runs.clear();
-    runs.push(Run::plain(shown));
-    runs
+    vec![Run::by_hand(shown)]
 }
 
 #[cfg(test)]

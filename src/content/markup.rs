@@ -198,6 +198,6 @@ mod tests {
         ] {
             assert_eq!(shown(&said), wanted);
         }
-        assert!(crate::markup!("plain").is_plain());
+        assert!(!crate::markup!("{}", "**plain**").is_plain(), "it has to stay the text it is");
     }
 }

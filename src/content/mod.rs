@@ -19,6 +19,7 @@
 mod error;
 mod fit;
 mod markup;
+mod media;
 mod platform;
 mod received;
 mod run;
@@ -29,12 +30,15 @@ mod words;
 pub use error::ContentError;
 pub use fit::fit;
 pub use markup::placeholders;
-pub use platform::{Bound, Kind, Platform, Unit, Way};
+pub(crate) use media::mime_of;
+pub use media::{Media, MediaKind, Source, StoredFile};
+#[cfg(any(feature = "discord", feature = "email", feature = "meta"))]
+pub(crate) use platform::MEDIA;
+pub use platform::{Bound, Kind, Platform, Support, Unit};
 pub use received::{Choice, File, Received};
 pub use run::Run;
 pub use said::{
-    Button, Contact, Content, ID_BYTES_MAX, List, Location, Media, MediaKind, Native, Row, Section,
-    Template,
+    Button, Change, Contact, Content, ID_BYTES_MAX, List, Location, Native, Row, Section, Template,
 };
 pub(crate) use words::word;
 pub use words::{is_same_word, simplified};

@@ -171,7 +171,7 @@ impl fmt::Display for Kind {
 /// How a platform shows a kind of content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Way {
+pub enum Support {
     /// As what it is.
     Native,
     /// As buttons, one for each row of a list.
@@ -208,9 +208,17 @@ pub struct Platform {
     pub(crate) buttons_with_media: bool,
     /// Whether buttons and links go into one message.
     pub(crate) buttons_with_links: bool,
+    /// The largest file of each kind that it takes from here; none where it loads them from an address only.
+    pub(crate) files: Vec<(Kind, u64)>,
     /// It is a program: it gets all as JSON, and may be given nothing.
     pub(crate) program: bool,
+    /// In a group it passes on only what answers the bot's own messages.
+    pub(crate) hears_replies: bool,
 }
+
+/// What comes as a file.
+pub(crate) const MEDIA: [Kind; 6] =
+    [Kind::Photo, Kind::Video, Kind::Audio, Kind::Voice, Kind::Document, Kind::Sticker];
 
 /// Choices that can be numbered in a text: more than anybody reads.
 const NUMBERED_MAX: usize = 100;
@@ -231,7 +239,9 @@ impl Platform {
             links: 0,
             buttons_with_media: true,
             buttons_with_links: true,
+            files: Vec::new(),
             program: false,
+            hears_replies: false,
         }
     }
 
@@ -239,8 +249,9 @@ impl Platform {
     pub fn program(name: impl Into<String>) -> Self {
         let native = Kind::ALL.to_vec();
         let (buttons, rows) = ((NUMBERED_MAX, None), (NUMBERED_MAX, None));
-        let program = true;
-        Self { native, buttons, rows, links: NUMBERED_MAX, program, ..Self::text_only(name) }
+        let (links, program) = (NUMBERED_MAX, true);
+        Self { native, buttons, rows, links, program, ..Self::text_only(name) }
+            .files(&MEDIA, u64::MAX)
     }
 
     /// Its name, as errors say it and as [`Content::native`](super::Content::native) names it.
@@ -280,6 +291,26 @@ impl Platform {
     #[must_use]
     pub fn without_caption(mut self, kinds: &[Kind]) -> Self {
         self.without_caption.extend(kinds);
+        self
+    }
+
+    /// Takes files of these kinds from here, of so many bytes at most: the provider sends
+    /// [`Media::bytes`](super::Media::bytes). Else files have to have an address.
+    #[must_use]
+    pub fn files(mut self, kinds: &[Kind], bytes_max: u64) -> Self {
+        self.files.extend(kinds.iter().map(|kind| (*kind, bytes_max)));
+        self
+    }
+
+    /// The largest file of that kind that it takes from here.
+    pub fn file_max(&self, kind: Kind) -> Option<u64> {
+        self.files.iter().find(|known| known.0 == kind).map(|known| known.1)
+    }
+
+    /// In groups it passes on only what is a reply to the bot: questions are asked so that the answer is one.
+    #[must_use]
+    pub fn hears_replies(mut self) -> Self {
+        self.hears_replies = true;
         self
     }
 
@@ -325,15 +356,15 @@ impl Platform {
     }
 
     /// How it shows a kind; `None` where it is refused unless there is a text to show instead.
-    pub fn way(&self, kind: Kind) -> Option<Way> {
+    pub fn support(&self, kind: Kind) -> Option<Support> {
         if self.native.contains(&kind) {
-            return Some(Way::Native);
+            return Some(Support::Native);
         }
         match kind {
             Kind::Template | Kind::Native => None,
-            Kind::Quote | Kind::Markup => Some(Way::LeftOut),
-            Kind::List if self.native.contains(&Kind::Buttons) => Some(Way::AsButtons),
-            _ => Some(Way::AsText),
+            Kind::Quote | Kind::Markup => Some(Support::LeftOut),
+            Kind::List if self.native.contains(&Kind::Buttons) => Some(Support::AsButtons),
+            _ => Some(Support::AsText),
         }
     }
 }

@@ -6,7 +6,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::said::{Contact, Location, MediaKind};
+use super::media::MediaKind;
+use super::said::{Contact, Location};
 use crate::types::Message;
 
 /// Where a message keeps what it holds besides its text.
@@ -25,7 +26,7 @@ pub enum Received {
     Location(Location),
     /// Somebody's name and number.
     Contact(Contact),
-    /// Something that was pressed or chosen; the message's text is its title.
+    /// Something that was pressed or chosen; the message's text is its title, on Telegram and Discord its id.
     Choice(Choice),
     /// Anything else: `kind` and `extra` of the message say more.
     Other,

@@ -21,12 +21,21 @@ pub struct Run {
     /// Where it leads.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
+    /// Goes out as it stands where a platform reads marks out of a text: its author may have written some.
+    /// Elsewhere they are kept from being any.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub by_hand: bool,
 }
 
 impl Run {
     /// A text as it is.
     pub fn plain(text: impl Into<String>) -> Self {
         Self { text: text.into(), ..Self::default() }
+    }
+
+    /// As an author wrote it.
+    pub(crate) fn by_hand(text: impl Into<String>) -> Self {
+        Self { by_hand: true, ..Self::plain(text) }
     }
 
     /// Whether it is shown as any text.
@@ -40,7 +49,7 @@ impl Run {
     }
 
     pub(crate) fn looks_like(&self, other: &Self) -> bool {
-        (self.bold, self.italic, self.code, &self.link)
-            == (other.bold, other.italic, other.code, &other.link)
+        (self.bold, self.italic, self.code, &self.link, self.by_hand)
+            == (other.bold, other.italic, other.code, &other.link, other.by_hand)
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::platform::Kind;
+use super::media::{Media, MediaKind, Source};
 use super::run::Run;
 
 /// The longest id of a button or row, in bytes: what Telegram carries.
@@ -43,46 +43,38 @@ pub struct Content {
     /// A form of one platform, as its own JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub native: Option<Native>,
+    /// What later messages call this one by, to change it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tag: Option<String>,
+    /// What this one does to the message that has its tag.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change: Option<Change>,
     /// A question is asked however many answers it has: those that the platform has no room for are
     /// numbered, not refused.
     #[serde(skip)]
     pub(crate) numbers_many: bool,
+    /// It asks for an answer.
+    #[serde(skip)]
+    pub(crate) is_question: bool,
+    /// The answer is heard only as a reply to this message.
+    #[serde(skip_serializing_if = "is_false")]
+    pub(crate) awaits_reply: bool,
 }
 
-/// What a medium is shown as.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
+fn is_false(flag: &bool) -> bool {
+    !flag
+}
+
+/// What a message does to an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
-pub enum MediaKind {
-    /// A picture.
-    Photo,
-    /// A film.
-    Video,
-    /// Music.
-    Audio,
-    /// A voice message.
-    Voice,
-    /// Any file.
-    Document,
-    /// A sticker.
-    Sticker,
-}
-
-/// A picture, a recording or a file, by where it is.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Media {
-    /// What it is shown as.
-    pub kind: MediaKind,
-    /// Where everybody can load it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub url: Option<String>,
-    /// What the platform itself calls it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub id: Option<String>,
-    /// The file's name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
+pub enum Change {
+    /// It takes its place.
+    Replace,
+    /// It takes it away, and says nothing.
+    Delete,
 }
 
 /// A place.
@@ -197,50 +189,49 @@ impl Content {
     /// A text in parts that are shown in ways of their own; see [`markup!`](crate::markup).
     pub fn runs(runs: Vec<Run>) -> Self {
         let text = runs.iter().map(|run| run.text.as_str()).collect();
-        let runs = if runs.iter().all(Run::is_plain) { Vec::new() } else { runs };
+        let plain = runs.iter().all(|run| run.by_hand && run.is_plain());
+        let runs = if plain { Vec::new() } else { runs };
         Self { text, runs, ..Self::default() }
     }
 
-    fn media(kind: MediaKind, url: String) -> Self {
-        let media = Media { kind, url: Some(url), id: None, name: None };
-        Self { media: Some(media), ..Self::default() }
+    fn media(kind: MediaKind, source: impl Into<Source>) -> Self {
+        Self { media: Some(Media::new(kind, source.into())), ..Self::default() }
     }
 
-    /// A picture at this address.
-    pub fn photo(url: impl Into<String>) -> Self {
-        Self::media(MediaKind::Photo, url.into())
+    /// A picture: at an address, in a file, or as bytes (see [`Source`]).
+    pub fn photo(source: impl Into<Source>) -> Self {
+        Self::media(MediaKind::Photo, source)
     }
 
-    /// A film at this address.
-    pub fn video(url: impl Into<String>) -> Self {
-        Self::media(MediaKind::Video, url.into())
+    /// A film; see [`Content::photo`].
+    pub fn video(source: impl Into<Source>) -> Self {
+        Self::media(MediaKind::Video, source)
     }
 
-    /// Music at this address.
-    pub fn audio(url: impl Into<String>) -> Self {
-        Self::media(MediaKind::Audio, url.into())
+    /// Music; see [`Content::photo`].
+    pub fn audio(source: impl Into<Source>) -> Self {
+        Self::media(MediaKind::Audio, source)
     }
 
-    /// A voice message at this address.
-    pub fn voice(url: impl Into<String>) -> Self {
-        Self::media(MediaKind::Voice, url.into())
+    /// A voice message; see [`Content::photo`].
+    pub fn voice(source: impl Into<Source>) -> Self {
+        Self::media(MediaKind::Voice, source)
     }
 
-    /// Any file at this address. [`Content::file_name`] says what it is called.
-    pub fn document(url: impl Into<String>) -> Self {
-        Self::media(MediaKind::Document, url.into())
+    /// Any file; see [`Content::photo`]. [`Content::file_name`] says what it is called.
+    pub fn document(source: impl Into<Source>) -> Self {
+        Self::media(MediaKind::Document, source)
     }
 
-    /// A sticker at this address.
-    pub fn sticker(url: impl Into<String>) -> Self {
-        Self::media(MediaKind::Sticker, url.into())
+    /// A sticker; see [`Content::photo`].
+    pub fn sticker(source: impl Into<Source>) -> Self {
+        Self::media(MediaKind::Sticker, source)
     }
 
     /// What the platform itself has already, by its own id: a `file_id` of Telegram's, a media id of
     /// Meta's.
     pub fn known(kind: MediaKind, id: impl Into<String>) -> Self {
-        let media = Media { kind, url: None, id: Some(id.into()), name: None };
-        Self { media: Some(media), ..Self::default() }
+        Self { media: Some(Media::known(kind, id.into())), ..Self::default() }
     }
 
     /// A place, in degrees north and east.
@@ -337,6 +328,33 @@ impl Content {
         self
     }
 
+    /// A name for this message, so that a later one can take its place: the newest of that name in its chat.
+    ///
+    /// ```
+    /// use botmesh::Content;
+    ///
+    /// let first = Content::text("Looking for a table…").tagged("search");
+    /// let then = Content::text("There are three.").replacing("search");
+    /// let or = Content::deleting("search");
+    /// ```
+    #[must_use]
+    pub fn tagged(mut self, tag: impl Into<String>) -> Self {
+        self.tag = Some(tag.into());
+        self
+    }
+
+    /// Takes the place of the message of that tag, and its tag. On a platform that changes no messages, and
+    /// where there is none of that tag, it is said like any other.
+    #[must_use]
+    pub fn replacing(self, tag: impl Into<String>) -> Self {
+        Self { change: Some(Change::Replace), ..self.tagged(tag) }
+    }
+
+    /// Takes the message of that tag away. A platform that takes none away keeps it.
+    pub fn deleting(tag: impl Into<String>) -> Self {
+        Self { change: Some(Change::Delete), ..Self::default().tagged(tag) }
+    }
+
     /// Whether it is a text and nothing else.
     pub fn is_plain(&self) -> bool {
         let Self {
@@ -350,7 +368,11 @@ impl Content {
             template,
             quote,
             native,
+            tag,
+            change,
             numbers_many: _,
+            is_question: _,
+            awaits_reply,
         } = self;
         runs.is_empty()
             && media.is_none()
@@ -361,12 +383,15 @@ impl Content {
             && template.is_none()
             && quote.is_none()
             && native.is_none()
+            && tag.is_none()
+            && change.is_none()
+            && !awaits_reply
     }
 
     /// The text in parts, also where nothing is marked in it.
     pub fn as_runs(&self) -> Vec<Run> {
         match self.runs.is_empty() {
-            true => vec![Run::plain(self.text.clone())],
+            true => vec![Run::by_hand(self.text.clone())],
             false => self.runs.clone(),
         }
     }
@@ -429,19 +454,5 @@ impl<T: Into<String>> From<T> for Row {
     fn from(title: T) -> Self {
         let title = title.into();
         Self { id: id_of(&title), title, description: None }
-    }
-}
-
-impl Kind {
-    /// What a medium is counted as.
-    pub fn of(media: MediaKind) -> Self {
-        match media {
-            MediaKind::Photo => Self::Photo,
-            MediaKind::Video => Self::Video,
-            MediaKind::Audio => Self::Audio,
-            MediaKind::Voice => Self::Voice,
-            MediaKind::Document => Self::Document,
-            MediaKind::Sticker => Self::Sticker,
-        }
     }
 }

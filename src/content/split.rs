@@ -34,7 +34,7 @@ pub(crate) fn split(runs: &[Run], bound: Bound, marked: bool) -> Vec<Vec<Run>> {
         starts.push(at);
         at + run.text.len()
     });
-    let marked = marked && !runs.iter().all(Run::is_plain);
+    let marked = marked && !runs.iter().all(|run| run.by_hand && run.is_plain());
     let splitter = Splitter { text: &text, runs, starts: &starts, bound, marked };
     splitter.parts()
 }
@@ -86,7 +86,7 @@ impl Splitter<'_> {
             }
             used += self.bound.unit.of(character);
             if self.marked {
-                used += usize::from(character.is_ascii_punctuation());
+                used += usize::from(character.is_ascii_punctuation() && !self.runs[run].by_hand);
                 let marks = self.runs[run].link.as_ref().map_or(0, String::len) + MARKS_COST;
                 used += if entered || self.runs[run].is_plain() { 0 } else { marks };
                 entered = true;
@@ -103,6 +103,11 @@ impl Splitter<'_> {
     fn open_fence(&self, opener: &str, from: usize, to: usize) -> Option<usize> {
         let mut open = (!opener.is_empty()).then_some(from);
         for (at, _) in self.text[from..to].match_indices(FENCE) {
+            // What is kept from being a mark encloses nothing.
+            let run = self.starts.partition_point(|start| *start <= from + at).saturating_sub(1);
+            if self.marked && !self.runs[run].by_hand {
+                continue;
+            }
             open = if open.is_some() { None } else { Some(from + at) };
         }
         open
@@ -166,7 +171,7 @@ impl Splitter<'_> {
     fn part(&self, opener: &str, from: usize, to: usize, closes: bool) -> Vec<Run> {
         let mut part = Vec::new();
         if !opener.is_empty() {
-            part.push(Run::plain(opener));
+            part.push(Run::by_hand(opener));
         }
         let end = from + self.text[from..to].trim_end().len();
         let first = self.starts.partition_point(|start| *start <= from).saturating_sub(1);
@@ -178,7 +183,7 @@ impl Splitter<'_> {
             }
         }
         if closes {
-            part.push(Run::plain(format!("\n{FENCE}")));
+            part.push(Run::by_hand(format!("\n{FENCE}")));
         }
         part
     }
@@ -210,7 +215,7 @@ mod tests {
     use super::*;
 
     fn texts(text: &str, max: usize, unit: Unit) -> Vec<String> {
-        let parts = split(&[Run::plain(text)], Bound::new(max, unit), false);
+        let parts = split(&[Run::by_hand(text)], Bound::new(max, unit), false);
         parts.iter().map(|part| part.iter().map(|run| run.text.as_str()).collect()).collect()
     }
 

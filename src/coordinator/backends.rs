@@ -9,7 +9,7 @@ use super::error::{CoordinationError, CoordinatorEvent, LostReason};
 use super::group::GroupCoordinator;
 use super::guards::{Lead, Ticket, Turn};
 use super::options::{CoordinatorOptions, Sticky};
-use super::worker_liveness::Pulse;
+use super::worker_liveness::WorkerLiveness;
 use super::{Coordinator, JournaledTurn};
 use crate::clock::{BootInstant, Clock};
 use crate::group::MemoryHub;
@@ -19,6 +19,10 @@ use crate::types::{ChatKey, Incarnation, NameError, Prefix, ReplicaId, RowKey, T
 
 /// The coordinator over a node of a Raft group: `RaftCoordinator::new(node, prefix, options)`.
 pub type RaftCoordinator = GroupCoordinator;
+
+/// The coordinator of a bot that embeds no node, over a connection to a group:
+/// `RemoteCoordinator::new(remote.as_group(), prefix, options)`. See [`crate::remote`].
+pub type RemoteCoordinator = GroupCoordinator;
 
 /// The coordinator over a hub in this process (guarantee I1). See [`MemoryHub`].
 #[derive(Clone, Debug)]
@@ -92,7 +96,7 @@ macro_rules! pass_on {
                 let $this = self;
                 $inner.give_up().await
             }
-            fn renew_by(&self, pulse: Pulse) {
+            fn renew_by(&self, pulse: WorkerLiveness) {
                 let $this = self;
                 $inner.renew_by(pulse);
             }
@@ -136,6 +140,18 @@ macro_rules! pass_on {
                 let $this = self;
                 $inner.begin(turn).await
             }
+            fn others(&self) -> Vec<Incarnation> {
+                let $this = self;
+                $inner.others()
+            }
+            async fn reassign(&self, turn: &Turn, to: Incarnation) -> bool {
+                let $this = self;
+                $inner.reassign(turn, to).await
+            }
+            async fn give_up_message(&self, turn: &Turn) -> bool {
+                let $this = self;
+                $inner.give_up_message(turn).await
+            }
             async fn try_lead(&self, name: &str) -> Result<Option<Lead>, CoordinationError> {
                 let $this = self;
                 $inner.try_lead(name).await
@@ -151,6 +167,14 @@ macro_rules! pass_on {
             fn overdue(&self, ticket: TicketId, since: BootInstant) -> Option<CoordinationError> {
                 let $this = self;
                 $inner.overdue(ticket, since)
+            }
+            async fn explain_overdue(
+                &self,
+                ticket: TicketId,
+                since: BootInstant,
+            ) -> Option<CoordinationError> {
+                let $this = self;
+                $inner.explain_overdue(ticket, since).await
             }
             fn leader(&self, name: &str) -> Option<ReplicaId> {
                 let $this = self;

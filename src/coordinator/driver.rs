@@ -24,9 +24,9 @@ use super::duplicate_ids::Namesakes;
 use super::error::{CoordinationError, CoordinatorEvent, LostReason};
 use super::lease::{Lease, Returned};
 use super::session::Session;
-use super::shared::{Phase, Shared};
+use super::shared::{CoordinatorState, EVENTS_KEPT, Phase};
 use crate::clock::BootInstant;
-use crate::group::{SessionEvent, SessionEvents, Unavailable, look};
+use crate::group::{SessionEvent, SessionEvents, Unavailable, read_session};
 use crate::machine::{
     Authority, Command, Effect, EndReason, Op, QueueKey, Refusal, Reply, SessionKind,
 };
@@ -45,6 +45,9 @@ const LAPSE_MAX: Duration = Duration::from_secs(5);
 
 /// Between two attempts of anything that failed at once.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// How often a session waits at its opening for those who read its events.
+const ADOPTION_WAITS_MAX: u32 = 100_000;
 
 /// Outboxes named again at each renewal: an event that its reader was too slow for is made good.
 const OUTBOXES_NAMED_MAX: usize = 1_000;
@@ -71,7 +74,7 @@ enum After {
 }
 
 /// Runs sessions until the coordinator is closed.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run(shared: Arc<CoordinatorState>) {
     if shared.lease < LEASE_SHORT {
         tracing::warn!(
             lease = ?shared.lease,
@@ -82,7 +85,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut namesakes = Namesakes::default();
     loop {
         let opening = async {
-            shared.felt_pulse().await;
+            shared.worker_is_alive().await;
             open(&shared).await
         };
         let opened = tokio::select! {
@@ -113,7 +116,7 @@ struct Opened {
 }
 
 /// Opens a session, however long that takes, and says so where it takes long.
-async fn open(shared: &Arc<Shared>) -> Opened {
+async fn open(shared: &Arc<CoordinatorState>) -> Opened {
     let began = shared.clock.now();
     let report = async {
         loop {
@@ -143,7 +146,7 @@ async fn open(shared: &Arc<Shared>) -> Opened {
     }
 }
 
-async fn open_once(shared: &Arc<Shared>) -> Result<Opened, String> {
+async fn open_once(shared: &Arc<CoordinatorState>) -> Result<Opened, String> {
     let sent = shared.clock.now();
     // An answer later than that is of no use, and the session it tells of ends by itself.
     let deadline = sent + (shared.lease - margin(shared.lease));
@@ -164,45 +167,45 @@ async fn open_once(shared: &Arc<Shared>) -> Result<Opened, String> {
         shared.note(Some(Unavailable::NotServing { why: format!("{reply:?}") }));
         return Err(format!("the group refused: {reply:?}"));
     };
-    let lease = Duration::from_millis(lease_ms);
+    let length = Duration::from_millis(lease_ms);
     let events = shared.group.wakeups().session(incarnation);
-    let (tenure, returned) =
-        Lease::new(incarnation, shared.clock.clone(), sent + (lease - margin(lease)));
-    let (group, prefix) = (shared.group.clone(), shared.prefix.clone());
+    let (lease, returned) =
+        Lease::new(incarnation, shared.clock.clone(), sent + (length - margin(length)));
     let how = *shared.sticky.borrow();
     let (session, orphans, stranded) =
-        Session::new(tenure, group, prefix, shared.journaled.clone(), how);
+        Session::new(lease, shared.group.clone(), shared.journaled.clone(), how);
     let session = Arc::new(session);
-    Ok(Opened { session, returned, orphans, stranded, events, lease, sent })
+    Ok(Opened { session, returned, orphans, stranded, events, lease: length, sent })
 }
 
 /// Serves one session to its end.
-async fn serve(shared: &Arc<Shared>, opened: Opened, namesakes: &mut Namesakes) -> After {
+async fn serve(shared: &Arc<CoordinatorState>, opened: Opened, namesakes: &mut Namesakes) -> After {
     let Opened { session, returned, orphans, stranded, events, lease, sent } = opened;
     let incarnation = session.incarnation();
-    namesakes.opened(incarnation, &look(&*shared.group, |machine| machine.namesakes(incarnation)));
+    namesakes
+        .opened(incarnation, &read_session(&*shared.group, |reads| reads.namesakes(incarnation)));
     tracing::info!(prefix = %shared.prefix, replica = %shared.replica, %incarnation, "session open");
     shared.enter(Phase::Open(session.clone()));
     shared.tell(CoordinatorEvent::Opened { incarnation });
     // Effects of the opening itself came before anybody could listen.
     session.resync();
-    adopt_outboxes(shared, incarnation);
+    adopt_outboxes(shared, incarnation).await;
 
     let ended = {
         let reason = tokio::select! {
             biased;
             () = shared.asked_to_close() => None,
-            reason = session.tenure.lost() => Some(reason),
+            reason = session.lease.lost() => Some(reason),
             reason = watch_over(shared, &session) => Some(reason),
             reason = dispatch(shared, &session, events) => Some(reason),
             reason = renew(shared, &session, lease, sent, namesakes) => Some(reason),
             () = give_back(shared, &session, lease, returned, orphans) => Some(LostReason::Expired),
             () = sticking(shared, &session, lease, stranded) => Some(LostReason::Expired),
         };
-        reason.map(|reason| session.tenure.end(reason))
+        reason.map(|reason| session.lease.end(reason))
     };
     let Some(reason) = ended else {
-        session.tenure.end(LostReason::SteppedDown);
+        session.lease.end(LostReason::SteppedDown);
         let in_doubt = matches!(*shared.phase.borrow(), Phase::Closing { in_doubt: true });
         match in_doubt {
             true => give_up(shared, incarnation, CLOSE_WITHIN).await,
@@ -223,7 +226,7 @@ async fn serve(shared: &Arc<Shared>, opened: Opened, namesakes: &mut Namesakes) 
 
 /// Ends a session that may have been at a send: that is in doubt, as if it had died. A group that
 /// knows no such command lets it expire, which says the same later.
-async fn give_up(shared: &Shared, session: Incarnation, within: Duration) {
+async fn give_up(shared: &CoordinatorState, session: Incarnation, within: Duration) {
     let giving_up = Command::GiveUpSession { session };
     if giving_up.level() <= shared.group.command_level() {
         close(shared, giving_up, within).await;
@@ -231,7 +234,7 @@ async fn give_up(shared: &Shared, session: Incarnation, within: Duration) {
 }
 
 /// Closes a session as well as can be: what is not closed expires.
-async fn close(shared: &Shared, closing: Command, within: Duration) {
+async fn close(shared: &CoordinatorState, closing: Command, within: Duration) {
     let deadline = shared.clock.now() + within;
     loop {
         let asked = shared.execute(closing.clone(), deadline);
@@ -252,17 +255,21 @@ async fn close(shared: &Shared, closing: Command, within: Duration) {
 }
 
 /// Wakes at the give-up instant. Whoever acts asks the clock itself; this wakes who waits.
-async fn watch_over(shared: &Shared, session: &Session) -> LostReason {
+async fn watch_over(shared: &CoordinatorState, session: &Session) -> LostReason {
     loop {
-        shared.clock.sleep_until(session.tenure.until()).await;
-        if let Err(reason) = session.tenure.check() {
+        shared.clock.sleep_until(session.lease.until()).await;
+        if let Err(reason) = session.lease.check() {
             return reason;
         }
     }
 }
 
 /// Takes in what applies on this node did to the session.
-async fn dispatch(shared: &Shared, session: &Session, mut events: SessionEvents) -> LostReason {
+async fn dispatch(
+    shared: &CoordinatorState,
+    session: &Session,
+    mut events: SessionEvents,
+) -> LostReason {
     let mut dead_letters = shared.group.wakeups().dead_letters();
     let mut batch = Vec::new();
     loop {
@@ -318,10 +325,8 @@ async fn dispatch(shared: &Shared, session: &Session, mut events: SessionEvents)
                     grants.clear();
                     session.resync();
                     name_outboxes(shared, session.incarnation(), 0);
-                    let alive = |machine: &crate::machine::Machine| {
-                        machine.session(session.incarnation()).is_some()
-                    };
-                    if !look(&*shared.group, alive) {
+                    let own = session.incarnation();
+                    if read_session(&*shared.group, |reads| reads.last_renewal(own)).is_none() {
                         return LostReason::Expired;
                     }
                 }
@@ -331,20 +336,26 @@ async fn dispatch(shared: &Shared, session: &Session, mut events: SessionEvents)
     }
 }
 
-/// Tells of the outboxes a session has from its first moment: each is left by one that ended.
-fn adopt_outboxes(shared: &Shared, session: Incarnation) {
-    for (_, chat) in look(&*shared.group, |machine| machine.outboxes_of(session)) {
+/// Tells of the outboxes a session has from its first moment: each is left by one that ended. There may be more than
+/// events are kept, so it goes at the pace of whoever reads them; but not for ever, for somebody may not.
+async fn adopt_outboxes(shared: &CoordinatorState, session: Incarnation) {
+    let mut waits = ADOPTION_WAITS_MAX;
+    for chat in read_session(&*shared.group, |reads| reads.outboxes(session)) {
+        while waits > 0 && shared.events.len() > EVENTS_KEPT / 2 {
+            waits -= 1;
+            tokio::task::yield_now().await;
+        }
         shared.tell(CoordinatorEvent::OutboxAdopted { chat: chat.clone() });
         shared.tell(CoordinatorEvent::OutboxReady { chat });
     }
 }
 
 /// Tells of outboxes that wait to be sent, from the `from`-th on.
-fn name_outboxes(shared: &Shared, session: Incarnation, from: usize) -> usize {
-    let all = look(&*shared.group, |machine| machine.outboxes_of(session));
+fn name_outboxes(shared: &CoordinatorState, session: Incarnation, from: usize) -> usize {
+    let all = read_session(&*shared.group, |reads| reads.outboxes(session));
     let from = if from < all.len() { from } else { 0 };
     let named = all.into_iter().skip(from).take(OUTBOXES_NAMED_MAX);
-    let chats: Vec<String> = named.map(|(_, chat)| chat).collect();
+    let chats: Vec<String> = named.collect();
     let next = from + chats.len();
     for chat in chats {
         shared.tell(CoordinatorEvent::OutboxReady { chat });
@@ -354,24 +365,24 @@ fn name_outboxes(shared: &Shared, session: Incarnation, from: usize) -> usize {
 
 /// Renews every lease / 3, until the session is lost.
 async fn renew(
-    shared: &Shared,
+    shared: &CoordinatorState,
     session: &Session,
-    mut lease: Duration,
+    mut length: Duration,
     opened: BootInstant,
     namesakes: &mut Namesakes,
 ) -> LostReason {
-    let tenure = &session.tenure;
+    let lease = &session.lease;
     let mut last_seq = 0;
     let mut renewed = opened;
     let mut outbox = 0;
     loop {
-        shared.clock.sleep_until(renewed + lease / 3).await;
-        shared.felt_pulse().await;
+        shared.clock.sleep_until(renewed + length / 3).await;
+        shared.worker_is_alive().await;
         outbox = name_outboxes(shared, session.incarnation(), outbox);
-        let seen = look(&*shared.group, |machine| machine.session(session.incarnation()));
-        last_seq = seen.map_or(last_seq, |view| last_seq.max(view.seq)) + 1;
+        let seen = read_session(&*shared.group, |reads| reads.last_renewal(session.incarnation()));
+        last_seq = seen.map_or(last_seq, |seq| last_seq.max(seq)) + 1;
         let sent = shared.clock.now();
-        let answer = match renew_once(shared, tenure, lease, last_seq).await {
+        let answer = match renew_once(shared, lease, length, last_seq).await {
             Ok(answer) => answer,
             Err(reason) => return reason,
         };
@@ -379,13 +390,13 @@ async fn renew(
             // The answer names a newer session under this replica id, but not whether it lives: the
             // namesakes are judged by their own renewals.
             Reply::Renewed { lease_ms, .. } => {
-                lease = Duration::from_millis(lease_ms);
-                if let Err(reason) = tenure.extend(sent + (lease - margin(lease))) {
+                length = Duration::from_millis(lease_ms);
+                if let Err(reason) = lease.extend(sent + (length - margin(length))) {
                     return reason;
                 }
                 renewed = sent;
                 let own = session.incarnation();
-                let live = look(&*shared.group, |machine| machine.namesakes(own));
+                let live = read_session(&*shared.group, |reads| reads.namesakes(own));
                 for other in namesakes.renewed(own, &live) {
                     shared.tell(CoordinatorEvent::ReplicaIdShared { other });
                 }
@@ -400,16 +411,16 @@ async fn renew(
 
 /// Asks with one number until there is an answer.
 async fn renew_once(
-    shared: &Shared,
-    tenure: &Lease,
-    lease: Duration,
+    shared: &CoordinatorState,
+    lease: &Lease,
+    length: Duration,
     seq: u64,
 ) -> Result<Reply, LostReason> {
-    let session = tenure.incarnation();
+    let session = lease.incarnation();
     loop {
         // Every attempt is an act (lease rule 4).
-        tenure.check()?;
-        let deadline = (shared.clock.now() + lease / 3).min(tenure.until());
+        lease.check()?;
+        let deadline = (shared.clock.now() + length / 3).min(lease.until());
         let asked = shared.execute(Command::RenewSession { session, seq: Some(seq) }, deadline);
         let answer = tokio::select! {
             biased;
@@ -421,7 +432,7 @@ async fn renew_once(
             Ok(reply) => return Ok(reply),
             Err(fault) => {
                 tracing::debug!(%session, seq, %fault, "renewal has no answer; asking again");
-                shared.clock.sleep_until(shared.clock.now() + pause(lease)).await;
+                shared.clock.sleep_until(shared.clock.now() + pause(length)).await;
             }
         }
     }
@@ -433,7 +444,7 @@ fn pause(lease: Duration) -> Duration {
 
 /// Ends in the group what was given back here.
 async fn give_back(
-    shared: &Shared,
+    shared: &CoordinatorState,
     session: &Session,
     lease: Duration,
     mut returned: mpsc::UnboundedReceiver<Returned>,
@@ -456,7 +467,7 @@ async fn give_back(
 /// Looks after turns that stay here: gives back those that lapse, and takes tickets for messages
 /// that waited for one that ended.
 async fn sticking(
-    shared: &Shared,
+    shared: &CoordinatorState,
     session: &Arc<Session>,
     lease: Duration,
     mut stranded: mpsc::UnboundedReceiver<QueueKey>,
@@ -488,7 +499,12 @@ async fn sticking(
 
 /// Takes a ticket for the messages that waited for a turn that ended, where they need one. It serves
 /// them all, and is asked for before the ticket of any that comes later.
-async fn requeue(shared: &Shared, session: &Arc<Session>, lease: Duration, queue: QueueKey) {
+async fn requeue(
+    shared: &CoordinatorState,
+    session: &Arc<Session>,
+    lease: Duration,
+    queue: QueueKey,
+) {
     while session.needs_ticket(&queue) {
         let take = session.taking(queue.clone());
         let command = Command::TakeTicket {
@@ -516,12 +532,17 @@ async fn requeue(shared: &Shared, session: &Arc<Session>, lease: Duration, queue
 }
 
 /// Releases or withdraws one ticket; asks until there is an answer (guarantee E4).
-async fn release(shared: &Shared, session: Incarnation, lease: Duration, returned: Returned) {
+async fn release(
+    shared: &CoordinatorState,
+    session: Incarnation,
+    lease: Duration,
+    returned: Returned,
+) {
     let Returned { ticket, granted, answer } = returned;
     // Whoever asked, or stands in the queue, is not kept waiting.
     let rides = answer.is_none()
         && granted.as_ref().is_some_and(|(queue, fence)| {
-            look(&*shared.group, |machine| machine.is_alone(queue, ticket, *fence))
+            read_session(&*shared.group, |reads| reads.is_alone(queue, ticket, *fence))
         });
     let key = granted.as_ref().map(|(queue, _)| queue.name.clone());
     let prefix = shared.prefix.clone();

@@ -6,7 +6,7 @@
 
 use super::error::{CoordinationError, LostReason};
 use super::guards::Lead;
-use super::shared::Shared;
+use super::shared::CoordinatorState;
 use crate::group::{ExecuteError, Unavailable};
 use crate::machine::{
     Admission, Admit, Authority, Command, Expect, Limit, Op, Refusal, Reply, RowKey as Row,
@@ -18,7 +18,7 @@ fn lost(lead: &Lead, reason: LostReason) -> CoordinationError {
 }
 
 pub(crate) async fn admit(
-    shared: &Shared,
+    shared: &CoordinatorState,
     lead: &Lead,
     messages: Vec<Admit>,
     cursor: Option<(RowKey, Vec<u8>)>,
@@ -34,6 +34,7 @@ pub(crate) async fn admit(
         let row = Row { table: row.table, prefix: shared.prefix.clone(), key: row.key };
         Op::Put { row, value, expect: Expect::Any, ttl_ms: None }
     };
+    let alone = cursor.is_none() && messages.len() == 1;
     let ops = cursor.into_iter().map(put).collect();
     let command = Command::Admit {
         prefix: shared.prefix.clone(),
@@ -49,6 +50,8 @@ pub(crate) async fn admit(
         Ok(Reply::Refused(Refusal::Fenced { .. } | Refusal::SessionExpired)) => {
             Err(lost(lead, LostReason::Superseded))
         }
+        // Nothing else was refused with it.
+        Ok(Reply::Full(limit)) if alone => Ok(vec![Admission::Full(limit)]),
         Ok(Reply::Full(limit) | Reply::Refused(Refusal::Full { limit, .. })) => Err(full(limit)),
         Ok(other) => {
             let why = format!("an admission was answered with {other:?}");

@@ -12,12 +12,12 @@ use super::error::{CoordinationError, CoordinatorEvent, LostReason};
 use super::guards::{Lead, Ticket, Turn};
 use super::options::{CoordinatorOptions, Sticky};
 use super::session::Journaled;
-use super::shared::{PAUSE, Phase, Shared};
-use super::worker_liveness::Pulse;
-use super::{Coordinator, JournaledTurn, begin, driver, fenced};
+use super::shared::{CoordinatorState, PAUSE, Phase};
+use super::worker_liveness::WorkerLiveness;
+use super::{Coordinator, JournaledTurn, driver, fenced, held_message};
 use crate::clock::{BootInstant, Clock};
-use crate::group::{ExecuteError, Group, Unavailable, look};
-use crate::machine::{Admission, Admit, Command, Interruptions, QueueKind, Reply, TicketState};
+use crate::group::{ExecuteError, Group, Unavailable, read_session};
+use crate::machine::{Admission, Admit, Command, Interruptions, QueueKind, Reply};
 use crate::types::{ChatKey, Incarnation, Prefix, ReplicaId, RowKey, TicketId};
 
 /// A replica's coordinator over a group. Cheap to clone: clones are the same replica.
@@ -25,13 +25,13 @@ use crate::types::{ChatKey, Incarnation, Prefix, ReplicaId, RowKey, TicketId};
 /// The last clone dropped without [`Coordinator::close`] leaves the session to its lease.
 #[derive(Clone)]
 pub struct GroupCoordinator {
-    shared: Arc<Shared>,
+    shared: Arc<CoordinatorState>,
     owner: Arc<Owner>,
 }
 
 /// What ends with the last clone.
 struct Owner {
-    shared: Arc<Shared>,
+    shared: Arc<CoordinatorState>,
     driver: Mutex<Option<JoinHandle<()>>>,
     /// Grants of journaled messages. Async, because it is held while waiting for one.
     journaled: tokio::sync::Mutex<mpsc::UnboundedReceiver<Journaled>>,
@@ -44,7 +44,7 @@ impl Owner {
             driver.abort();
         }
         if let Phase::Open(session) = self.shared.phase.send_replace(Phase::Crashed) {
-            session.tenure.end(reason);
+            session.lease.end(reason);
             self.shared.group.wakeups().forget_session(session.incarnation());
         }
     }
@@ -69,7 +69,7 @@ impl fmt::Debug for GroupCoordinator {
 impl GroupCoordinator {
     /// A coordinator of this prefix; open it before use.
     pub fn new(group: Arc<dyn Group>, prefix: Prefix, options: CoordinatorOptions) -> Self {
-        let (shared, handed) = Shared::new(group, prefix, options);
+        let (shared, handed) = CoordinatorState::new(group, prefix, options);
         let shared = Arc::new(shared);
         let owner = Owner {
             shared: shared.clone(),
@@ -103,7 +103,7 @@ impl Coordinator for GroupCoordinator {
 
     fn incarnation(&self) -> Option<Incarnation> {
         match &*self.shared.phase.borrow() {
-            Phase::Open(session) if session.tenure.check().is_ok() => Some(session.incarnation()),
+            Phase::Open(session) if session.lease.check().is_ok() => Some(session.incarnation()),
             _ => None,
         }
     }
@@ -111,7 +111,7 @@ impl Coordinator for GroupCoordinator {
     fn valid_until(&self, session: Incarnation) -> Option<BootInstant> {
         match &*self.shared.phase.borrow() {
             Phase::Open(open) if open.incarnation() == session => {
-                open.tenure.check().is_ok().then(|| open.tenure.until())
+                open.lease.check().is_ok().then(|| open.lease.until())
             }
             _ => None,
         }
@@ -149,8 +149,8 @@ impl Coordinator for GroupCoordinator {
         Ok(())
     }
 
-    fn renew_by(&self, pulse: Pulse) {
-        *self.shared.pulse.lock() = Some(pulse);
+    fn renew_by(&self, worker: WorkerLiveness) {
+        *self.shared.worker.lock() = Some(worker);
     }
 
     async fn take_ticket(&self, key: &ChatKey) -> Result<Ticket, CoordinationError> {
@@ -177,7 +177,7 @@ impl Coordinator for GroupCoordinator {
                 granted.map_err(|reason| CoordinationError::LeaseLost { key, reason })?
             }
             () = self.shared.clock.sleep_until(until) => {
-                return Err(self.shared.unavailable(&place.queue, place.since));
+                return Err(self.shared.unavailable(&place.queue, place.since).await);
             }
         };
         Ok(ticket.granted(&granted))
@@ -200,7 +200,7 @@ impl Coordinator for GroupCoordinator {
             match self.shared.execute(command, deadline).await {
                 Ok(Reply::Admitted(admissions)) => return Ok(admissions),
                 Ok(Reply::SessionExpired) => {
-                    session.tenure.end(LostReason::Expired);
+                    session.lease.end(LostReason::Expired);
                 }
                 Ok(Reply::Full(limit)) => {
                     let why = format!("the group is at its limit of {limit:?}");
@@ -218,7 +218,7 @@ impl Coordinator for GroupCoordinator {
                     return Err(CoordinationError::OutcomeUnknown { why: why.to_string() });
                 }
                 Err(ExecuteError::NotExecuted(_)) if self.shared.clock.now() >= deadline => {
-                    return Err(self.shared.unavailable(&queue, since));
+                    return Err(self.shared.unavailable(&queue, since).await);
                 }
                 Err(ExecuteError::NotExecuted(_)) => {
                     let again = (self.shared.clock.now() + PAUSE).min(deadline);
@@ -246,14 +246,14 @@ impl Coordinator for GroupCoordinator {
                 _ = phase.wait_for(Phase::is_ending) => return None,
                 next = journaled.recv() => next?,
             };
-            let Journaled { tenure, queue, ticket, grant, said, record } = next;
+            let Journaled { lease, queue, ticket, grant, said, record } = next;
             // One of a session that was lost meanwhile is another's now.
-            if tenure.check().is_err() {
+            if lease.check().is_err() {
                 continue;
             }
             match queue.name.parse::<ChatKey>() {
                 Ok(key) => {
-                    let turn = Turn::new(key, queue, ticket, grant, tenure).after(said);
+                    let turn = Turn::new(key, queue, ticket, grant, lease).after(said);
                     if let Phase::Open(session) = &*phase.borrow() {
                         session.acts(&turn);
                     }
@@ -266,20 +266,32 @@ impl Coordinator for GroupCoordinator {
                     // It was admitted under that name by other means than a bot's; give it back
                     // until it is a dead letter.
                     tracing::error!(name = %queue.name, %fault, "a journaled message has no chat");
-                    drop(Lead::new(queue.name.clone(), queue, ticket, grant, tenure));
+                    drop(Lead::new(queue.name.clone(), queue, ticket, grant, lease));
                 }
             }
         }
     }
 
     fn interruptions(&self, turn: &Turn) -> Option<Interruptions> {
-        look(&*self.shared.group, |machine| {
-            machine.interruptions(&self.shared.prefix, turn.ticket())
+        read_session(&*self.shared.group, |reads| {
+            reads.interruptions(&self.shared.prefix, turn.ticket())
         })
     }
 
     async fn begin(&self, turn: &Turn) -> Result<(), LostReason> {
-        begin::begin(&self.shared, turn).await
+        held_message::begin(&self.shared, turn).await
+    }
+
+    fn others(&self) -> Vec<Incarnation> {
+        held_message::others(&self.shared)
+    }
+
+    async fn reassign(&self, turn: &Turn, to: Incarnation) -> bool {
+        held_message::reassign(&self.shared, turn, to).await
+    }
+
+    async fn give_up_message(&self, turn: &Turn) -> bool {
+        held_message::give_up(&self.shared, turn).await
     }
 
     async fn try_lead(&self, name: &str) -> Result<Option<Lead>, CoordinationError> {
@@ -320,19 +332,23 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn overdue(&self, ticket: TicketId, since: BootInstant) -> Option<CoordinationError> {
-        let state = look(&*self.shared.group, |m| m.ticket(&self.shared.prefix, ticket));
-        match state {
-            TicketState::Waiting { queue, .. } => Some(self.shared.unavailable(&queue, since)),
-            _ => None,
-        }
+        let prefix = &self.shared.prefix;
+        let queue = read_session(&*self.shared.group, |reads| reads.waits_in(prefix, ticket))?;
+        Some(self.shared.unavailable_now(&queue, since))
+    }
+
+    async fn explain_overdue(
+        &self,
+        ticket: TicketId,
+        since: BootInstant,
+    ) -> Option<CoordinationError> {
+        let queue = self.shared.waits_in(ticket).await?;
+        Some(self.shared.unavailable(&queue, since).await)
     }
 
     fn leader(&self, name: &str) -> Option<ReplicaId> {
         let queue = self.shared.queue(QueueKind::Lead, name);
-        look(&*self.shared.group, |machine| {
-            let holder = machine.holder(&queue).filter(|holder| holder.fence.is_some())?;
-            machine.session(holder.session).map(|session| ReplicaId(session.replica))
-        })
+        read_session(&*self.shared.group, |reads| reads.leader(&queue)).map(ReplicaId)
     }
 
     fn events(&self) -> broadcast::Receiver<CoordinatorEvent> {

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::error::{CoordinationError, LostReason};
 use super::lease::{Lease, Returned, Revoked, Revoker, revoke};
 use super::queue_position::{Granted, QueuePosition};
-use super::session::{Known, Session};
+use super::session::{LocalTicket, Session};
 use super::sticky::StickyHandle;
 use crate::clock::BootInstant;
 use crate::machine::{Grant, QueueKey};
@@ -35,7 +35,7 @@ macro_rules! guard {
             ticket: TicketId,
             fence: Fence,
             previous: Option<Incarnation>,
-            tenure: Lease,
+            lease: Lease,
             // Set by a cut (guarantee C10), and where the group took it back (guarantee B2). Shared with
             // nobody who keeps it alive: that it is gone ends the wait for its loss.
             revoked: Arc<Revoked>,
@@ -50,7 +50,7 @@ macro_rules! guard {
                 queue: QueueKey,
                 ticket: TicketId,
                 grant: Grant,
-                tenure: Lease,
+                lease: Lease,
             ) -> Self {
                 Self {
                     key,
@@ -58,7 +58,7 @@ macro_rules! guard {
                     ticket,
                     fence: grant.fence,
                     previous: grant.previous,
-                    tenure,
+                    lease,
                     revoked: Arc::new(watch::channel(None).0),
                     released: AtomicBool::new(false),
                     home: None,
@@ -87,7 +87,7 @@ macro_rules! guard {
 
             /// The incarnation that holds it.
             pub fn incarnation(&self) -> Incarnation {
-                self.tenure.incarnation()
+                self.lease.incarnation()
             }
 
             /// Who held it before; anything but this incarnation (also `None`) means that memory
@@ -101,13 +101,13 @@ macro_rules! guard {
                 if let Some(reason) = *self.revoked.borrow() {
                     return Err(reason);
                 }
-                self.tenure.check()
+                self.lease.check()
             }
 
             /// No act under it may take longer than until then (lease rule 7). A renewal moves
             /// it on.
             pub fn valid_until(&self) -> BootInstant {
-                self.tenure.until()
+                self.lease.until()
             }
 
             /// Ends the right to act, here and now; the release follows when the guard goes.
@@ -128,7 +128,7 @@ macro_rules! guard {
             /// a suspend.
             pub fn lost(&self) -> impl Future<Output = LostReason> + Send + use<> {
                 let mut revoked = self.revoked.subscribe();
-                let tenure = self.tenure.clone();
+                let lease = self.lease.clone();
                 async move {
                     let cut = async {
                         loop {
@@ -143,7 +143,7 @@ macro_rules! guard {
                     tokio::select! {
                         biased;
                         reason = cut => reason,
-                        reason = tenure.lost() => reason,
+                        reason = lease.lost() => reason,
                     }
                 }
             }
@@ -152,14 +152,14 @@ macro_rules! guard {
             pub async fn release(self) -> Result<(), CoordinationError> {
                 let (answer, answered) = oneshot::channel();
                 self.give_back(Some(answer));
-                let (tenure, key) = (self.tenure.clone(), self.queue.name.clone());
+                let (lease, key) = (self.lease.clone(), self.queue.name.clone());
                 drop(self);
                 match answered.await {
                     Ok(answer) => answer,
                     // The session ended first, and this with it.
                     Err(_) => Err(CoordinationError::LeaseLost {
                         key,
-                        reason: tenure.end(LostReason::Expired),
+                        reason: lease.end(LostReason::Expired),
                     }),
                 }
             }
@@ -175,7 +175,7 @@ macro_rules! guard {
                 if let Some(home) = &self.home {
                     home.ended(&self.queue, self.fence);
                 }
-                self.tenure.give_back(Returned {
+                self.lease.give_back(Returned {
                     ticket: self.ticket,
                     granted: Some((self.queue.clone(), self.fence)),
                     answer,
@@ -282,8 +282,8 @@ guard! {
 
 impl Lead {
     pub(crate) fn at(name: &str, place: &QueuePosition, grant: Grant) -> Self {
-        let QueuePosition { queue, tenure, .. } = place;
-        Self::new(name.to_owned(), queue.clone(), place.ticket(), grant, tenure.clone())
+        let QueuePosition { queue, lease, .. } = place;
+        Self::new(name.to_owned(), queue.clone(), place.ticket(), grant, lease.clone())
     }
 }
 
@@ -316,9 +316,9 @@ impl Ticket {
 
     /// The turn it was granted.
     pub(crate) fn granted(&self, granted: &Granted) -> Turn {
-        let QueuePosition { queue, tenure, .. } = &self.place;
+        let QueuePosition { queue, lease, .. } = &self.place;
         let Granted { ticket, grant, .. } = *granted;
-        let turn = Turn::new(self.key.clone(), queue.clone(), ticket, grant, tenure.clone());
+        let turn = Turn::new(self.key.clone(), queue.clone(), ticket, grant, lease.clone());
         match self.place.session() {
             Some(session) => {
                 session.acts(&turn);
@@ -333,7 +333,7 @@ impl Session {
     /// Somebody is about to act under this turn; nobody does where it was taken back meanwhile.
     pub(crate) fn acts(&self, turn: &Turn) {
         match self.places.lock().known.get_mut(&turn.ticket()) {
-            Some(Known::Handed(fence, revoker)) if *fence == turn.fence() => {
+            Some(LocalTicket::Handed(fence, revoker)) if *fence == turn.fence() => {
                 *revoker = turn.revoker();
             }
             _ => turn.revoke(LostReason::Superseded),

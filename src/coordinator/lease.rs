@@ -33,7 +33,7 @@ struct Shared {
     incarnation: Incarnation,
     /// Judged by this clock.
     clock: Arc<dyn Clock>,
-    /// A mutex and not two channels: that a tenure is past its end and that it is extended must
+    /// A mutex and not two channels: that a lease is past its end and that it is extended must
     /// not both be found true.
     standing: Mutex<LeaseState>,
     /// Repeats `standing.lost` for those who wait for it.
@@ -96,7 +96,7 @@ impl Lease {
         Err(reason)
     }
 
-    /// A renewal was accepted: the tenure lasts until then, unless it is lost already.
+    /// A renewal was accepted: the lease lasts until then, unless it is lost already.
     pub(crate) fn extend(&self, until: BootInstant) -> Result<(), LostReason> {
         {
             let mut standing = self.shared.standing.lock();

@@ -6,7 +6,6 @@
 //! before the group can end it, and comes back by itself under a new [`Incarnation`].
 
 pub(crate) mod backends;
-pub(crate) mod begin;
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;
 pub(crate) mod driver;
@@ -16,6 +15,7 @@ pub(crate) mod fenced;
 pub(crate) mod group;
 pub(crate) mod group_clock;
 pub(crate) mod guards;
+pub(crate) mod held_message;
 pub(crate) mod lease;
 pub(crate) mod options;
 pub(crate) mod queue_position;
@@ -34,12 +34,14 @@ use crate::clock::BootInstant;
 use crate::types::{ChatKey, Incarnation, Prefix, ReplicaId, RowKey, TicketId};
 
 pub use crate::machine::{Admission, Admit, Interruptions, JournalRecord};
-pub use backends::{MemoryCoordinator, RaftCoordinator};
+pub use backends::{MemoryCoordinator, RaftCoordinator, RemoteCoordinator};
 pub use error::{CoordinationError, CoordinatorEvent, LostReason, UnavailableCause};
 pub use group::GroupCoordinator;
 pub use guards::{Lead, Ticket, Turn};
 pub use options::{CoordinatorOptions, Sticky};
-pub use worker_liveness::Pulse;
+pub use worker_liveness::WorkerLiveness;
+#[doc(hidden)]
+pub use worker_liveness::WorkerLiveness as Pulse;
 
 /// A granted turn for a journaled message, its own or one of a dead replica.
 #[derive(Debug)]
@@ -85,7 +87,7 @@ pub trait Coordinator: Send + Sync + 'static {
     /// From now on sessions are opened and renewed only while this beats (lease rule 11).
     /// Without it, as where turns are taken one by one, it is enough that the coordinator's own
     /// task runs.
-    fn renew_by(&self, _pulse: Pulse) {}
+    fn renew_by(&self, _pulse: WorkerLiveness) {}
 
     /// Takes a ticket in the chat's queue.
     async fn take_ticket(&self, key: &ChatKey) -> Result<Ticket, CoordinationError>;
@@ -126,6 +128,24 @@ pub trait Coordinator: Send + Sync + 'static {
         Ok(())
     }
 
+    /// The other live replicas that can be given a message, the youngest first; none where the group does not
+    /// give messages on.
+    fn others(&self) -> Vec<Incarnation> {
+        Vec::new()
+    }
+
+    /// Gives the journaled message of this turn, with which nothing was done, to another replica: it keeps its
+    /// place and counts no attempt. `false`: it did not go there; the turn is still held, or lost.
+    async fn reassign(&self, _turn: &Turn, _to: Incarnation) -> bool {
+        false
+    }
+
+    /// Gives the journaled message of this turn up: it becomes a dead letter, and the chat goes on. `false`: it
+    /// did not; the turn is still held, or lost.
+    async fn give_up_message(&self, _turn: &Turn) -> bool {
+        false
+    }
+
     /// The lead of this name if nobody has it.
     async fn try_lead(&self, name: &str) -> Result<Option<Lead>, CoordinationError>;
 
@@ -139,6 +159,15 @@ pub trait Coordinator: Send + Sync + 'static {
     /// What a ticket that waits since then waits for: the error of one who waited in vain (guarantee B4).
     /// `None` where it waits no more.
     fn overdue(&self, ticket: TicketId, since: BootInstant) -> Option<CoordinationError>;
+
+    /// As [`Coordinator::overdue`], and asks the group who holds the queue if this process does not know it.
+    async fn explain_overdue(
+        &self,
+        ticket: TicketId,
+        since: BootInstant,
+    ) -> Option<CoordinationError> {
+        self.overdue(ticket, since)
+    }
 
     /// The replica that holds the lead of this name, as this node sees it.
     fn leader(&self, name: &str) -> Option<ReplicaId>;

@@ -74,7 +74,7 @@ impl Waiter {
 #[derive(Debug)]
 pub(crate) struct QueuePosition {
     pub(crate) queue: QueueKey,
-    pub(crate) tenure: Lease,
+    pub(crate) lease: Lease,
     /// When it was taken.
     pub(crate) since: BootInstant,
     session: Weak<Session>,
@@ -94,11 +94,11 @@ impl QueuePosition {
         since: BootInstant,
         number: u64,
     ) -> (Self, Waiter) {
-        let (tenure, session) = (session.tenure.clone(), Arc::downgrade(session));
+        let (lease, session) = (session.lease.clone(), Arc::downgrade(session));
         let (grant, waits) = oneshot::channel();
         let holding = Holding::default();
         let waiter = Waiter { grant, holding: holding.clone(), number };
-        (Self { queue, tenure, since, session, ticket, holding, grant: Some(waits) }, waiter)
+        (Self { queue, lease, since, session, ticket, holding, grant: Some(waits) }, waiter)
     }
 
     pub(crate) fn ticket(&self) -> TicketId {
@@ -114,12 +114,12 @@ impl QueuePosition {
         let Some(waiting) = &mut self.grant else { return Err(LostReason::SteppedDown) };
         let grant = tokio::select! {
             biased;
-            reason = self.tenure.lost() => return Err(reason),
+            reason = self.lease.lost() => return Err(reason),
             grant = waiting => grant,
         };
         self.grant = None;
         // Without an answer the ticket ended by another's doing.
-        let lost = || self.tenure.check().err().unwrap_or(LostReason::Superseded);
+        let lost = || self.lease.check().err().unwrap_or(LostReason::Superseded);
         grant.map_err(|_| lost())
     }
 }
@@ -136,7 +136,7 @@ impl Drop for QueuePosition {
         let stays = local.is_some() && session.keep(&self.queue, grant.fence, None);
         if !stays {
             let granted = Some((self.queue.clone(), grant.fence));
-            self.tenure.give_back(Returned { ticket, granted, answer: None });
+            self.lease.give_back(Returned { ticket, granted, answer: None });
         }
     }
 }

@@ -25,14 +25,14 @@ use super::options::Sticky;
 use super::queue_position::{Holding, QueuePosition, Waiter};
 use super::sticky::StickyTurns;
 use crate::clock::BootInstant;
-use crate::group::{Group, look};
-use crate::machine::{Grant, JournalRecord, QueueKey, TicketState};
-use crate::types::{Fence, Incarnation, Prefix, TicketId};
+use crate::group::{Group, UnclaimedGrant, read_session};
+use crate::machine::{Grant, JournalRecord, QueueKey};
+use crate::types::{Fence, Incarnation, TicketId};
 
 /// A journaled ticket whose turn came.
 #[derive(Debug)]
 pub(crate) struct Journaled {
-    pub(crate) tenure: Lease,
+    pub(crate) lease: Lease,
     pub(crate) queue: QueueKey,
     pub(crate) ticket: TicketId,
     pub(crate) grant: Grant,
@@ -43,9 +43,8 @@ pub(crate) struct Journaled {
 
 /// One incarnation.
 pub(crate) struct Session {
-    pub(crate) tenure: Lease,
+    pub(crate) lease: Lease,
     pub(crate) group: Arc<dyn Group>,
-    prefix: Prefix,
     /// One lock for all of it: whether a message takes a ticket or waits for a turn that is here
     /// depends on both.
     pub(crate) places: Mutex<Places>,
@@ -56,7 +55,7 @@ pub(crate) struct Session {
 
 #[derive(Debug)]
 pub(crate) struct Places {
-    pub(crate) known: HashMap<TicketId, Known>,
+    pub(crate) known: HashMap<TicketId, LocalTicket>,
     /// Queues in which a ticket is being taken right now.
     taking: HashMap<QueueKey, Taking>,
     /// Turns that stay here.
@@ -64,14 +63,14 @@ pub(crate) struct Places {
 }
 
 #[derive(Debug)]
-pub(crate) enum Known {
+pub(crate) enum LocalTicket {
     /// Somebody here waits for it, in this queue.
     Waiting(QueueKey, Waiter),
     /// Handed out under this fence, and perhaps given back since; to whoever this takes it from.
     Handed(Fence, Revoker),
 }
 
-impl Known {
+impl LocalTicket {
     /// Nobody acts under it yet.
     fn handed(fence: Fence) -> Self {
         Self::Handed(fence, Revoker::default())
@@ -95,9 +94,8 @@ struct Unasked {
 
 impl Session {
     pub(crate) fn new(
-        tenure: Lease,
+        lease: Lease,
         group: Arc<dyn Group>,
-        prefix: Prefix,
         journaled: mpsc::UnboundedSender<Journaled>,
         how: Option<Sticky>,
     ) -> (Self, mpsc::UnboundedReceiver<Returned>, mpsc::UnboundedReceiver<QueueKey>) {
@@ -105,11 +103,11 @@ impl Session {
         let (sticks, stranded) = StickyTurns::new(how);
         let (known, taking) = (HashMap::new(), HashMap::new());
         let places = Mutex::new(Places { known, taking, sticks });
-        (Self { tenure, group, prefix, places, journaled, orphans }, found, stranded)
+        (Self { lease, group, places, journaled, orphans }, found, stranded)
     }
 
     pub(crate) fn incarnation(&self) -> Incarnation {
-        self.tenure.incarnation()
+        self.lease.incarnation()
     }
 
     /// Grants as this node applied them, in order.
@@ -127,7 +125,7 @@ impl Session {
     /// A ticket ended.
     pub(crate) fn ended(&self, ticket: TicketId) {
         let mut places = self.places.lock();
-        if let Some(Known::Waiting(queue, _)) = places.known.remove(&ticket) {
+        if let Some(LocalTicket::Waiting(queue, _)) = places.known.remove(&ticket) {
             places.sticks.look_at(&queue);
         }
     }
@@ -135,7 +133,7 @@ impl Session {
     /// The group took a turn back that was granted here.
     pub(crate) fn revoked(&self, ticket: TicketId) {
         let mut places = self.places.lock();
-        if let Some(Known::Handed(_, revoker)) = places.known.remove(&ticket) {
+        if let Some(LocalTicket::Handed(_, revoker)) = places.known.remove(&ticket) {
             revoker.supersede();
         }
         for taking in places.taking.values_mut() {
@@ -149,22 +147,24 @@ impl Session {
         {
             // Held over the look, so that no ticket taken meanwhile is mistaken for one that ended.
             let mut places = self.places.lock();
-            let tickets = look(&*self.group, |machine| machine.tickets_of(self.incarnation()));
+            let tickets = read_session(&*self.group, |reads| reads.tickets(self.incarnation()));
             let mut gone: Vec<TicketId> = places.known.keys().copied().collect();
             let present: std::collections::HashSet<TicketId> =
                 tickets.iter().map(|(ticket, ..)| *ticket).collect();
             gone.retain(|ticket| !present.contains(ticket));
             for ticket in gone {
                 match places.known.remove(&ticket) {
-                    Some(Known::Waiting(queue, _)) => places.sticks.look_at(&queue),
-                    Some(Known::Handed(_, revoker)) => revoker.supersede(),
+                    Some(LocalTicket::Waiting(queue, _)) => places.sticks.look_at(&queue),
+                    Some(LocalTicket::Handed(_, revoker)) => revoker.supersede(),
                     None => {}
                 }
             }
             for (ticket, queue, grant) in tickets {
                 match (grant, places.known.get_mut(&ticket)) {
                     (Some(grant), _) => unasked.extend(places.granted(queue, ticket, grant)),
-                    (None, Some(Known::Handed(_, revoker))) => std::mem::take(revoker).supersede(),
+                    (None, Some(LocalTicket::Handed(_, revoker))) => {
+                        std::mem::take(revoker).supersede()
+                    }
                     (None, _) => {}
                 }
             }
@@ -179,32 +179,27 @@ impl Session {
             return;
         }
         let me = self.incarnation();
-        let records: Vec<(bool, Option<(JournalRecord, u64)>)> = look(&*self.group, |machine| {
-            let one = |unasked: &Unasked| {
-                let state = machine.ticket(&self.prefix, unasked.ticket);
-                let mine = matches!(state, TicketState::Granted { session, grant, .. }
-                    if session == me && grant.fence == unasked.grant.fence);
-                let said = machine.said_under(&unasked.queue, unasked.grant.fence);
-                let record = machine.journal(&self.prefix, unasked.ticket).filter(|_| mine);
-                (mine, record.map(|record| (record, said)))
+        let found: Vec<UnclaimedGrant> = read_session(&*self.group, |reads| {
+            let one = |Unasked { queue, ticket, grant }: &Unasked| {
+                reads.unclaimed_grant(me, queue, *ticket, grant.fence)
             };
             unasked.iter().map(one).collect()
         });
-        for (Unasked { queue, ticket, grant }, (mine, record)) in unasked.into_iter().zip(records) {
-            match record {
-                Some((record, said)) => {
-                    let tenure = self.tenure.clone();
-                    let found = Journaled { tenure, queue, ticket, grant, said, record };
+        for (Unasked { queue, ticket, grant }, found) in unasked.into_iter().zip(found) {
+            match found {
+                UnclaimedGrant::Message(record, said) => {
+                    let lease = self.lease.clone();
+                    let found = Journaled { lease, queue, ticket, grant, said, record };
                     // Nobody listens where the coordinator is gone; so is the session, then.
                     let _ = self.journaled.send(found);
                 }
-                None if mine => {
+                UnclaimedGrant::Orphan => {
                     tracing::debug!(key = %queue.name, %ticket, "giving back a turn nobody waits for");
                     let granted = Some((queue, grant.fence));
                     let _ = self.orphans.send(Returned { ticket, granted, answer: None });
                 }
                 // Ended since; its end follows among the effects.
-                None => {}
+                UnclaimedGrant::Ended => {}
             }
         }
     }
@@ -216,7 +211,7 @@ impl Session {
             // Without a ticket there is nothing to withdraw: it is passed over.
             let Some(ticket) = holding.get() else { return };
             match places.known.get(&ticket) {
-                Some(Known::Waiting(_, waiter)) if waiter.is_gone() => {}
+                Some(LocalTicket::Waiting(_, waiter)) if waiter.is_gone() => {}
                 // Its turn came this very moment; a grant that nobody takes is given back.
                 _ => return,
             }
@@ -224,10 +219,10 @@ impl Session {
                 return places.waits(queue.clone(), ticket, next);
             }
             // Its release is on its way: whoever comes to need a ticket later does not get this one.
-            places.known.insert(ticket, Known::handed(Fence(u64::MAX)));
+            places.known.insert(ticket, LocalTicket::handed(Fence(u64::MAX)));
             ticket
         };
-        self.tenure.give_back(Returned { ticket, granted: None, answer: None });
+        self.lease.give_back(Returned { ticket, granted: None, answer: None });
     }
 
     /// A ticket is about to be asked for in this queue.
@@ -257,14 +252,14 @@ impl Places {
 
     fn waits(&mut self, queue: QueueKey, ticket: TicketId, waiter: Waiter) {
         waiter.gets(ticket);
-        self.known.insert(ticket, Known::Waiting(queue, waiter));
+        self.known.insert(ticket, LocalTicket::Waiting(queue, waiter));
     }
 
     /// Whether messages wait without a ticket, and none that this replica has or is taking will do.
     fn needs_ticket(&mut self, queue: &QueueKey) -> bool {
-        let waits = |known: &Known| match known {
-            Known::Waiting(of, waiter) => of == queue && !waiter.is_gone(),
-            Known::Handed(..) => false,
+        let waits = |known: &LocalTicket| match known {
+            LocalTicket::Waiting(of, waiter) => of == queue && !waiter.is_gone(),
+            LocalTicket::Handed(..) => false,
         };
         self.sticks.has_stranded(queue) && !self.is_taking(queue) && !self.known.values().any(waits)
     }
@@ -277,7 +272,7 @@ impl Places {
         grant: Grant,
         waiter: Waiter,
     ) -> Option<Unasked> {
-        self.known.insert(ticket, Known::handed(grant.fence));
+        self.known.insert(ticket, LocalTicket::handed(grant.fence));
         // Where the waiter is gone, its withdrawal may be on its way.
         match self.sticks.granted(&queue, ticket, grant, waiter) {
             true => None,
@@ -287,15 +282,15 @@ impl Places {
 
     fn granted(&mut self, queue: QueueKey, ticket: TicketId, grant: Grant) -> Option<Unasked> {
         match self.known.get_mut(&ticket) {
-            Some(Known::Handed(fence, _)) if grant.fence <= *fence => None,
-            Some(known @ Known::Waiting(..)) => {
-                match std::mem::replace(known, Known::handed(grant.fence)) {
-                    Known::Waiting(_, waiter) => self.hand(queue, ticket, grant, waiter),
-                    Known::Handed(..) => None,
+            Some(LocalTicket::Handed(fence, _)) if grant.fence <= *fence => None,
+            Some(known @ LocalTicket::Waiting(..)) => {
+                match std::mem::replace(known, LocalTicket::handed(grant.fence)) {
+                    LocalTicket::Waiting(_, waiter) => self.hand(queue, ticket, grant, waiter),
+                    LocalTicket::Handed(..) => None,
                 }
             }
             // Returned before and granted again (guarantee C9).
-            Some(Known::Handed(fence, revoker)) => {
+            Some(LocalTicket::Handed(fence, revoker)) => {
                 *fence = grant.fence;
                 std::mem::take(revoker).supersede();
                 Some(Unasked { queue, ticket, grant })
@@ -305,7 +300,7 @@ impl Places {
                     taking.early.push((ticket, grant));
                     return None;
                 }
-                self.known.insert(ticket, Known::handed(grant.fence));
+                self.known.insert(ticket, LocalTicket::handed(grant.fence));
                 Some(Unasked { queue, ticket, grant })
             }
         }
@@ -350,7 +345,7 @@ impl Take {
             (None, None) => {
                 drop(places);
                 let unused = Returned { ticket, granted: None, answer: None };
-                return self.session.tenure.give_back(unused);
+                return self.session.lease.give_back(unused);
             }
         };
         drop(places);

@@ -11,14 +11,16 @@ use super::group_clock::GroupClock;
 use super::options::{CoordinatorOptions, Sticky};
 use super::queue_position::QueuePosition;
 use super::session::{Journaled, Session};
-use super::worker_liveness::Pulse;
+use super::worker_liveness::WorkerLiveness;
 use crate::clock::{BootInstant, Clock};
-use crate::group::{ExecuteError, Group, Unavailable, look};
-use crate::machine::{Command, QueueKey, QueueKind, Reply};
-use crate::types::{Prefix, ReplicaId};
+use crate::group::{
+    ExecuteError, Group, Query, SessionReads, Unavailable, read_or_query, read_session,
+};
+use crate::machine::{Command, Holder, Machine, QueueKey, QueueKind, Reply};
+use crate::types::{Prefix, ReplicaId, TicketId};
 
 /// Events a slow reader may fall behind by.
-const EVENTS_KEPT: usize = 4_096;
+pub(crate) const EVENTS_KEPT: usize = 4_096;
 
 /// The shortest lease (guarantee E2).
 const LEASE_MIN: Duration = Duration::from_millis(500);
@@ -28,6 +30,9 @@ const PATIENCE_MIN: Duration = Duration::from_secs(5);
 
 /// Whoever takes the turns is said to be stuck when it shows no life for so long.
 const PULSE_LATE: Duration = Duration::from_secs(3);
+
+/// How long the group may take to name the holder of a queue for an error.
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Between two attempts of what was certainly not done.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
@@ -59,7 +64,7 @@ impl Phase {
 }
 
 /// What the coordinator and its task share.
-pub(crate) struct Shared {
+pub(crate) struct CoordinatorState {
     pub(crate) group: Arc<dyn Group>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) prefix: Prefix,
@@ -71,12 +76,12 @@ pub(crate) struct Shared {
     /// How turns stay here, for this session and the next ones.
     pub(crate) sticky: crate::watch::Sender<Option<Sticky>>,
     /// Whether whoever takes the turns still does, where that was vouched for.
-    pub(crate) pulse: Mutex<Option<Pulse>>,
+    pub(crate) worker: Mutex<Option<WorkerLiveness>>,
     /// Why the last question to the group had no answer.
     trouble: Mutex<Option<Unavailable>>,
 }
 
-impl Shared {
+impl CoordinatorState {
     /// Of a coordinator that was never opened, and where its journaled turns come out.
     pub(crate) fn new(
         group: Arc<dyn Group>,
@@ -94,7 +99,7 @@ impl Shared {
             journaled,
             events: broadcast::channel(EVENTS_KEPT).0,
             sticky: crate::watch::channel(None).0,
-            pulse: Mutex::default(),
+            worker: Mutex::default(),
             trouble: Mutex::default(),
         };
         (shared, handed)
@@ -163,8 +168,8 @@ impl Shared {
     }
 
     /// Returns once whoever takes the turns has shown that it still does.
-    pub(crate) async fn felt_pulse(&self) {
-        let Some(pulse) = self.pulse.lock().clone() else { return };
+    pub(crate) async fn worker_is_alive(&self) {
+        let Some(worker) = self.worker.lock().clone() else { return };
         let report = async {
             self.clock.sleep_until(self.clock.now() + PULSE_LATE).await;
             tracing::error!(
@@ -177,7 +182,7 @@ impl Shared {
         };
         tokio::select! {
             biased;
-            () = pulse.felt() => {}
+            () = worker.felt() => {}
             () = report => {}
         }
     }
@@ -210,8 +215,42 @@ impl Shared {
         self.clock.now() + self.lease.max(PATIENCE_MIN)
     }
 
-    /// The error of one who waited in vain since then.
-    pub(crate) fn unavailable(&self, queue: &QueueKey, since: BootInstant) -> CoordinationError {
+    /// The queue in which a ticket waits, whoever has the ticket.
+    pub(crate) async fn waits_in(&self, ticket: TicketId) -> Option<QueueKey> {
+        let query = || Query::WaitsIn(self.prefix.clone(), ticket);
+        let local = |machine: &Machine| SessionReads::waits_in(machine, &self.prefix, ticket);
+        let deadline = self.clock.now() + HOLDER_TIMEOUT;
+        read_or_query(&*self.group, local, query, deadline).await.unwrap_or_default()
+    }
+
+    /// The error of a caller that has waited for a queue since then. Asks the group who holds it.
+    pub(crate) async fn unavailable(
+        &self,
+        queue: &QueueKey,
+        since: BootInstant,
+    ) -> CoordinationError {
+        let deadline = self.clock.now() + HOLDER_TIMEOUT;
+        let query = || Query::Holder(queue.clone());
+        let holder =
+            read_or_query(&*self.group, |machine| machine.holder(queue), query, deadline).await;
+        self.waited_too_long(queue, since, holder.unwrap_or_default())
+    }
+
+    /// As [`Self::unavailable`], without waiting: names the holder only if this process knows it.
+    pub(crate) fn unavailable_now(
+        &self,
+        queue: &QueueKey,
+        since: BootInstant,
+    ) -> CoordinationError {
+        self.waited_too_long(queue, since, read_session(&*self.group, |reads| reads.holder(queue)))
+    }
+
+    fn waited_too_long(
+        &self,
+        queue: &QueueKey,
+        since: BootInstant,
+        holder: Option<Holder>,
+    ) -> CoordinationError {
         let trouble = self.trouble();
         let (cause, advice) = match &trouble {
             Some(why @ Unavailable::NoQuorum { .. }) => {
@@ -223,7 +262,6 @@ impl Shared {
                 "the holder is still at work: wait longer, or let it settle sooner".to_owned(),
             ),
         };
-        let holder = look(&*self.group, |machine| machine.holder(queue));
         CoordinationError::Unavailable {
             cause,
             key: queue.name.clone(),
@@ -244,7 +282,7 @@ impl Shared {
         let mut phase = self.phase.subscribe();
         loop {
             match &*phase.borrow_and_update() {
-                Phase::Open(session) if session.tenure.check().is_ok() => {
+                Phase::Open(session) if session.lease.check().is_ok() => {
                     return Ok(session.clone());
                 }
                 Phase::Opening | Phase::Open(_) => {}
@@ -257,7 +295,7 @@ impl Shared {
                 // `self` keeps the sender.
                 _ = phase.changed() => {}
                 () = self.clock.sleep_until(deadline) => {
-                    return Err(self.unavailable(queue, since));
+                    return Err(self.unavailable(queue, since).await);
                 }
             }
         }
@@ -287,8 +325,10 @@ impl Shared {
             let answer = tokio::select! {
                 biased;
                 answer = asked => answer,
-                _ = session.tenure.lost() => continue,
-                () = self.clock.sleep_until(deadline) => return Err(self.unavailable(&queue, since)),
+                _ = session.lease.lost() => continue,
+                () = self.clock.sleep_until(deadline) => {
+                    return Err(self.unavailable(&queue, since).await);
+                }
             };
             match answer {
                 Ok(Reply::Ticket { ticket, grant, .. }) => {
@@ -298,7 +338,7 @@ impl Shared {
                 }
                 Ok(Reply::Held(_)) => return Ok(None),
                 Ok(Reply::SessionExpired) => {
-                    session.tenure.end(LostReason::Expired);
+                    session.lease.end(LostReason::Expired);
                 }
                 Ok(Reply::Full(limit)) => {
                     let why = format!("{} is at its limit of {limit:?}", queue.name);
@@ -318,7 +358,7 @@ impl Shared {
                 }
                 // A ticket it may have taken is an orphan and given back when its turn comes, so to
                 // the caller nothing was done.
-                Err(_) => return Err(self.unavailable(&queue, since)),
+                Err(_) => return Err(self.unavailable(&queue, since).await),
             }
         }
     }

@@ -32,7 +32,7 @@ use super::options::Sticky;
 use super::queue_position::{Granted, QueuePosition, Waiter};
 use super::session::Session;
 use crate::clock::BootInstant;
-use crate::group::look;
+use crate::group::read_session;
 use crate::machine::{Grant, QueueKey};
 use crate::types::{Fence, Incarnation, TicketId};
 
@@ -340,7 +340,7 @@ impl Session {
         let (ticket, fence) = (stick.ticket, stick.fence);
         if taking
             || stick.standing == StickyState::Ended
-            || !look(&*self.group, |machine| machine.is_alone(queue, ticket, fence))
+            || !read_session(&*self.group, |reads| reads.is_alone(queue, ticket, fence))
         {
             return None;
         }
@@ -355,7 +355,7 @@ impl Session {
 
     /// The place was granted: where its turn belongs.
     pub(crate) fn home(self: &Arc<Self>, queue: &QueueKey, granted: &Granted) -> StickyHandle {
-        let now = self.tenure.now();
+        let now = self.lease.now();
         let (nth, said) = granted.local.unwrap_or_else(|| {
             self.places.lock().sticks.begin(queue, granted.ticket, granted.grant, now);
             (0, 0)
@@ -366,7 +366,7 @@ impl Session {
     /// A local message ends without anything in doubt, having said so much under the fence; `None`
     /// where it went away unhandled. `false`: the turn is to be given back.
     pub(crate) fn keep(&self, queue: &QueueKey, fence: Fence, said: Option<u64>) -> bool {
-        let now = self.tenure.now();
+        let now = self.lease.now();
         let mut places = self.places.lock();
         let sticks = &mut places.sticks;
         let Some(stick) = sticks.held.get_mut(queue).filter(|stick| stick.fence == fence) else {
@@ -387,7 +387,7 @@ impl Session {
             sticks.end(queue, fence);
             return false;
         }
-        if !look(&*self.group, |machine| machine.is_alone(queue, ticket, fence)) {
+        if !read_session(&*self.group, |reads| reads.is_alone(queue, ticket, fence)) {
             sticks.note_called(queue, now);
             sticks.end(queue, fence);
             return false;
@@ -401,7 +401,7 @@ impl Session {
 
     /// See [`StickyHandle::to_release`].
     fn end_unless_wanted(&self, queue: &QueueKey, fence: Fence) -> bool {
-        let now = self.tenure.now();
+        let now = self.lease.now();
         let mut places = self.places.lock();
         let sticks = &mut places.sticks;
         let Some(stick) = sticks.held.get_mut(queue).filter(|stick| stick.fence == fence) else {
@@ -412,7 +412,7 @@ impl Session {
         if stick.standing != StickyState::AtWork {
             return true;
         }
-        if wanted || look(&*self.group, |machine| machine.is_alone(queue, ticket, fence)) {
+        if wanted || read_session(&*self.group, |reads| reads.is_alone(queue, ticket, fence)) {
             return sticks.how.is_none() && !wanted;
         }
         sticks.note_called(queue, now);
@@ -422,12 +422,12 @@ impl Session {
 
     /// Somebody came to wait for a turn.
     pub(crate) fn called_back(&self, queue: &QueueKey) {
-        let now = self.tenure.now();
+        let now = self.lease.now();
         let returned = {
             let mut places = self.places.lock();
             let Some(stick) = places.sticks.held.get(queue) else { return };
             let (ticket, fence) = (stick.ticket, stick.fence);
-            if look(&*self.group, |machine| machine.is_alone(queue, ticket, fence)) {
+            if read_session(&*self.group, |reads| reads.is_alone(queue, ticket, fence)) {
                 return;
             }
             // One at work looks for itself when it ends.
@@ -446,7 +446,7 @@ impl Session {
 
     /// Gives back the turns that were unused too long, all at once.
     pub(crate) fn lapse(&self) {
-        let lapsed = self.places.lock().sticks.take_lapsed(self.tenure.now());
+        let lapsed = self.places.lock().sticks.take_lapsed(self.lease.now());
         self.give_up(lapsed);
     }
 

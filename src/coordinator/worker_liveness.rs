@@ -15,7 +15,7 @@ use crate::watch;
 
 /// See the module. Cheap to clone: clones are one pulse.
 #[derive(Clone, Debug)]
-pub struct Pulse {
+pub struct WorkerLiveness {
     shared: Arc<Shared>,
 }
 
@@ -27,14 +27,14 @@ struct Shared {
     answered: watch::Sender<u64>,
 }
 
-impl Default for Pulse {
+impl Default for WorkerLiveness {
     fn default() -> Self {
         let (asked, answered) = (watch::channel(0).0, watch::channel(0).0);
         Self { shared: Arc::new(Shared { asked, answered }) }
     }
 }
 
-impl Pulse {
+impl WorkerLiveness {
     /// Answers for as long as it is polled: select it beside whatever the taker of turns waits for.
     pub async fn beat(&self) -> Infallible {
         let mut asked = self.shared.asked.subscribe();

@@ -10,19 +10,22 @@
 //! * Sessions end by the hub's own clock, through the same `ExpireSession` a leader would propose;
 //!   one task keeps the deadlines, and it ends with the hub.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
+use super::blobs::{BlobError, BlobId, Blobs, MemoryBlobs};
 use super::{Deadlines, ExecuteError, Group, Unavailable, Wakeups};
 use crate::clock::{BootInstant, Clock, SystemClock};
 use crate::machine::{Batch, BatchReply, ClientId, Command, Effect, Limits, Machine, Reply};
-use crate::types::NodeId;
+use crate::types::{NodeId, Prefix};
 
 /// A group in this process. Cheap to clone: clones are the same group.
 ///
@@ -54,6 +57,7 @@ struct Inner {
     /// The task that ends sessions. Started by the first session, since only then is there surely a
     /// runtime; ended with the hub.
     keeper: Mutex<Option<JoinHandle<()>>>,
+    blobs: MemoryBlobs,
 }
 
 struct State {
@@ -115,6 +119,7 @@ impl MemoryHub {
                 state: Mutex::new(state),
                 earlier: Arc::new(Notify::new()),
                 keeper: Mutex::new(None),
+                blobs: MemoryBlobs::default(),
             }),
         }
     }
@@ -228,6 +233,27 @@ impl Group for MemoryHub {
 
     fn is_durable(&self) -> bool {
         false
+    }
+
+    fn blobs(&self) -> Option<&dyn Blobs> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Blobs for MemoryHub {
+    async fn keep(&self, prefix: &Prefix, id: BlobId, bytes: Bytes) -> Result<(), BlobError> {
+        self.inner.blobs.keep(prefix, id, bytes, self.inner.clock.now());
+        Ok(())
+    }
+
+    async fn load(&self, prefix: &Prefix, id: BlobId) -> Result<Option<Bytes>, BlobError> {
+        Ok(self.inner.blobs.load(prefix, id))
+    }
+
+    async fn tend(&self, prefix: &Prefix, named: &BTreeSet<BlobId>) -> Result<(), BlobError> {
+        self.inner.blobs.tend(prefix, named, self.inner.clock.now());
+        Ok(())
     }
 }
 

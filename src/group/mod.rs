@@ -1,31 +1,39 @@
 //! How a command reaches a machine, and how what follows comes back.
 //!
 //! Everything above this line (coordinator, store, HTTP API) is written once, against [`Group`].
-//! Two things carry it: a node of the Raft group (`raft::Node`) and the in-memory hub
-//! ([`MemoryHub`]), which runs the very same machine behind a mutex.
+//! Three things carry it: a node of the Raft group (`raft::Node`), the in-memory hub ([`MemoryHub`]), which
+//! runs the very same machine behind a mutex, and a connection to a node (`remote::RemoteGroup`).
 //!
 //! The promise that makes reads under a turn local (guarantee F4): [`Group::execute`] answers only after
-//! the machine of *this* node has applied the command, and effects are raised by the same apply.
+//! the machine of *this* node has applied the command, and effects are raised by the same apply. Of a
+//! connection, this node is the one at its other end.
 
+mod blobs;
 mod deadlines;
 mod memory;
+mod reads;
 mod wakeups;
 
 use std::time::Duration;
 
 use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
 
 use crate::clock::{BootInstant, Clock};
 use crate::machine::{Command, LEVEL, Machine, Reply};
 use crate::types::{NodeId, ProcessToken};
 
 pub use crate::machine::Limits;
+pub(crate) use blobs::UNNAMED_FOR;
+pub use blobs::{BLOB_BYTES_MAX, BlobError, BlobId, Blobs, NoBlobId};
 pub use deadlines::Deadlines;
 pub use memory::MemoryHub;
+pub use reads::{FromQueryResult, Query, QueryResult, RemoteMachine, SessionReads, UnclaimedGrant};
+pub(crate) use reads::{read_or_query, read_session, wait_for_change};
 pub use wakeups::{SessionEvent, SessionEvents, Topic, Waiter, Wakeups};
 
 /// Why the group cannot be asked at the moment.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unavailable {
     /// No leader is known, or a majority does not answer.
@@ -79,7 +87,7 @@ fn no_quorum(reachable: usize, voters: usize) -> String {
 }
 
 /// Why a command has no answer.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ExecuteError {
     /// Certainly not executed, now or later.
     #[error("not executed: {0}")]
@@ -142,6 +150,22 @@ pub trait Group: Send + Sync + 'static {
     /// could be certain. For sessions that are opened *in* this process, not for those that other
     /// programs open through it.
     fn process(&self) -> Option<ProcessToken> {
+        None
+    }
+
+    /// The time of day that commands are stamped with, as this node knows it, in ms since the Unix epoch.
+    fn time_ms(&self) -> u64 {
+        self.clock().wall_ms()
+    }
+
+    /// Where files are kept that are too large for a command; `None` where none are.
+    fn blobs(&self) -> Option<&dyn Blobs> {
+        None
+    }
+
+    /// Set if all nodes of the group are in other processes. [`Group::read`] then shows an empty machine, and
+    /// reads go through this.
+    fn remote_machine(&self) -> Option<&dyn RemoteMachine> {
         None
     }
 }

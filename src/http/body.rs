@@ -5,11 +5,11 @@
 //! the limit, then read on and *discard*, up to a second bound; a client that goes beyond that too,
 //! or dawdles, loses its connection.
 //!
-//! Large bodies together are bounded as well ([`Room`]): thousands of senders, each within the limit,
-//! would else take the memory that the group needs. Small ones need no room, so a message gets through
+//! Large bodies together are bounded as well ([`BodyBudget`]): thousands of senders, each within the limit,
+//! would else take the memory that the group needs. Small ones need no budget, so a message gets through
 //! however many large ones are under way.
 //!
-//! Invariants: never more than `limit` bytes are held; a body takes at most [`TIME_MAX`].
+//! Invariants: never more than `limit` bytes are held; a body takes at most [`TIME_MAX`], a file's [`FILE_TIME_MAX`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,22 +24,24 @@ use super::error::ApiError;
 
 /// The longest a body may take to arrive: slower clients hold connections for nothing.
 const TIME_MAX: Duration = Duration::from_secs(30);
+/// The same for the largest file at 1 MiB/s.
+const FILE_TIME_MAX: Duration = Duration::from_secs(60);
 /// How many bytes over the limit are read and thrown away before the connection is let go.
 const DISCARD_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// What a body may have without taking room.
+/// What a body may have without taking budget.
 const SMALL_BYTES: usize = 32 * 1024;
-/// Room is counted in pieces of so many bytes.
+/// The budget is counted in pieces of so many bytes.
 const PIECE_BYTES: usize = 1024;
 
 /// The memory for large bodies that are under way. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Room {
+pub(crate) struct BodyBudget {
     pieces: Arc<Semaphore>,
     bytes: usize,
 }
 
-impl Room {
+impl BodyBudget {
     /// For so many bytes.
     pub(crate) fn new(bytes: usize) -> Self {
         Self { pieces: Arc::new(Semaphore::new(bytes / PIECE_BYTES)), bytes }
@@ -68,14 +70,28 @@ pub(crate) async fn read(body: Body, limit: usize) -> Result<Bytes, ApiError> {
     Ok(read_within(body, limit, None).await?.0)
 }
 
-/// As [`read`], if there is room for it as well. What comes with the body is its room, to be dropped
+/// As [`read`], for a file that a bot hands over.
+pub(crate) async fn read_file(body: Body, limit: usize) -> Result<Bytes, ApiError> {
+    Ok(collect_within(FILE_TIME_MAX, body, limit, None).await?.0)
+}
+
+/// As [`read`], if there is budget for it as well. What comes with the body is its budget, to be dropped
 /// when the body is.
 pub(crate) async fn read_within(
     body: Body,
     limit: usize,
-    room: Option<&Room>,
+    budget: Option<&BodyBudget>,
 ) -> Result<(Bytes, Option<OwnedSemaphorePermit>), ApiError> {
-    match tokio::time::timeout(TIME_MAX, collect(body, limit, room)).await {
+    collect_within(TIME_MAX, body, limit, budget).await
+}
+
+async fn collect_within(
+    time: Duration,
+    body: Body,
+    limit: usize,
+    budget: Option<&BodyBudget>,
+) -> Result<(Bytes, Option<OwnedSemaphorePermit>), ApiError> {
+    match tokio::time::timeout(time, collect(body, limit, budget)).await {
         Ok(read) => read,
         Err(_elapsed) => Err(ApiError::BodyBroken),
     }
@@ -84,7 +100,7 @@ pub(crate) async fn read_within(
 async fn collect(
     mut body: Body,
     limit: usize,
-    room: Option<&Room>,
+    budget: Option<&BodyBudget>,
 ) -> Result<(Bytes, Option<OwnedSemaphorePermit>), ApiError> {
     let mut kept = BytesMut::new();
     let mut taken = None;
@@ -98,9 +114,9 @@ async fn collect(
         if seen > limit {
             refused = Some(ApiError::TooLarge { max: limit });
         } else if refused.is_none()
-            && let Some(room) = room
+            && let Some(budget) = budget
         {
-            refused = room.grow(&mut taken, seen).err();
+            refused = budget.grow(&mut taken, seen).err();
         }
         if refused.is_none() {
             kept.extend_from_slice(&data);
@@ -220,9 +236,9 @@ mod tests {
 
     #[tokio::test]
     async fn m3_large_bodies_share_their_room_and_small_ones_need_none() {
-        let room = Room::new(100 * 1024);
+        let budget = BodyBudget::new(100 * 1024);
         let body = |len: usize| Body::from(vec![b'x'; len]);
-        let read = async |len| read_within(body(len), 1 << 20, Some(&room)).await;
+        let read = async |len| read_within(body(len), 1 << 20, Some(&budget)).await;
         let (_, first) = read(SMALL_BYTES + 60 * 1024).await.unwrap();
         let full = ApiError::Crowded { what: "bytes of large bodies under way", max: 100 * 1024 };
         assert_eq!(read(SMALL_BYTES + 60 * 1024).await.unwrap_err(), full);

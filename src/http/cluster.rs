@@ -1,8 +1,8 @@
 //! The cluster listener: Raft, administration, coordination API, and three paths for whoever
 //! watches the process.
 //!
-//! Everything but `/livez`, `/readyz` and `/metrics` demands the cluster secret, on loopback too
-//! (guarantees K5, K7): a process on the same machine is no friend for being there.
+//! Everything but `/livez`, `/readyz`, `/metrics` and the empty page of the console demands the cluster secret, on
+//! loopback too (guarantees K5, K7): a process on the same machine is no friend for being there.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::coordination::api;
 use super::error::ApiError;
 use super::gate::Gate;
 use super::metrics::{Requests, Text};
-use super::{coordination, gate, metrics};
+use super::{console, coordination, gate, metrics, remote};
 use crate::group::{Group, look};
 use crate::machine::Machine;
 use crate::raft::Secret;
@@ -61,6 +61,7 @@ pub fn router(parts: Parts) -> Router {
     let Parts { group, routes, probe, secret, options, calls_max } = parts;
     let gate = Gate::new(calls_max);
     let requests = Requests::default();
+    let remote = remote::router(group.clone(), options.stop.clone());
     let api = coordination::router_with(group.clone(), options)
         .layer(from_fn_with_state(gate.clone(), gate::admit));
     let watched = Watched { group, probe, gate, requests: requests.clone() };
@@ -72,22 +73,34 @@ pub fn router(parts: Parts) -> Router {
     Router::new()
         .merge(api)
         .merge(routes)
+        .merge(remote)
         .merge(open)
         .fallback(async || ApiError::NoRoute)
         .layer(from_fn_with_state(secret, demand_secret))
         .layer(from_fn_with_state(requests, metrics::count))
 }
 
-/// Paths that answer without the secret.
-const OPEN: [&str; 3] = ["/livez", "/readyz", "/metrics"];
+/// What the process says of itself to everybody.
+pub(super) const HEALTH: [&str; 3] = ["/livez", "/readyz", "/metrics"];
 
-async fn demand_secret(State(secret): State<Secret>, request: Request, next: Next) -> Response {
+/// Whether a path answers without the secret.
+fn is_open(path: &str) -> bool {
+    HEALTH.contains(&path) || path == console::PAGE_PATH
+}
+
+async fn demand_secret(State(secret): State<Secret>, mut request: Request, next: Next) -> Response {
     let given = request.headers().get(AUTHORIZATION).map(|value| value.as_bytes());
-    if OPEN.contains(&request.uri().path()) || secret.admits(given) {
-        next.run(request).await
-    } else {
-        ApiError::Unauthorized.into_response()
+    if is_open(request.uri().path()) || secret.admits(given) {
+        return next.run(request).await;
     }
+    if !console::admits(&secret, &request) {
+        return ApiError::Unauthorized.into_response();
+    }
+    // The node's own routes ask for the secret themselves.
+    if let Ok(bearer) = secret.bearer().parse() {
+        request.headers_mut().insert(AUTHORIZATION, bearer);
+    }
+    next.run(request).await
 }
 
 #[derive(Clone)]

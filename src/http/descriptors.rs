@@ -12,9 +12,9 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use super::connection_slots::ConnectionSlots;
 use super::gate::Gate;
 use super::metrics::Text;
-use super::places::Places;
 
 /// Connections a listener serves where descriptors are plenty.
 const CONNECTIONS_MAX: usize = 8_192;
@@ -25,7 +25,7 @@ const DESCRIPTORS_GOOD: usize = 1_024;
 /// What the process itself needs at most: a reply under way to each of 1,024 chats, and some dozens of
 /// files and connections to peers. Where there are fewer descriptors, half of them are its own.
 const OWN_MAX: usize = 1_024 + 128;
-/// Places of the cluster listener that calls of the coordination API do not get.
+/// Slots of the cluster listener that calls of the coordination API do not get.
 const FOR_PEERS: usize = 64;
 
 /// The way to more descriptors, for messages.
@@ -106,11 +106,11 @@ pub struct Doors {
     /// How many there are.
     pub budget: Budget,
     /// Of the public listener.
-    pub public: Places,
+    pub public: ConnectionSlots,
     /// Of the open chat pages.
     pub pages: Gate,
     /// Of the cluster listener.
-    pub cluster: Places,
+    pub cluster: ConnectionSlots,
 }
 
 impl Doors {
@@ -119,9 +119,9 @@ impl Doors {
         let budget = Budget::of(limit());
         Self {
             budget,
-            public: Places::new(budget.public),
+            public: ConnectionSlots::new(budget.public),
             pages: Gate::new(budget.pages),
-            cluster: Places::new(budget.cluster),
+            cluster: ConnectionSlots::new(budget.cluster),
         }
     }
 
@@ -130,7 +130,7 @@ impl Doors {
         let descriptors = self.budget.descriptors as u64;
         text.gauge("botmesh_descriptors_max", "Descriptors the process may open", descriptors);
         let doors = [("public", &self.public), ("cluster", &self.cluster)];
-        let mut family = |name: &str, kind, help, value: fn(&Places) -> u64| {
+        let mut family = |name: &str, kind, help, value: fn(&ConnectionSlots) -> u64| {
             text.family(name, kind, help);
             for (listener, places) in doors {
                 text.line(name, &[("listener", listener)], value(places) as f64);
@@ -141,9 +141,14 @@ impl Doors {
         let max = "Connections that are served at most";
         family("botmesh_connections_max", "gauge", max, |places| places.max() as u64);
         let refused = "Connections answered 503 because no place was free";
-        family("botmesh_connections_refused_total", "counter", refused, Places::refused);
+        family("botmesh_connections_refused_total", "counter", refused, ConnectionSlots::refused);
         let closed = "Idle connections closed to make room for others";
-        family("botmesh_connections_displaced_total", "counter", closed, Places::displaced);
+        family(
+            "botmesh_connections_displaced_total",
+            "counter",
+            closed,
+            ConnectionSlots::displaced,
+        );
         let pages = self.pages.in_flight() as u64;
         text.gauge("botmesh_chat_pages_open", "Open streams of chat pages", pages);
         let max = self.budget.pages as u64;
@@ -165,7 +170,8 @@ mod tests {
     fn report_p13_the_parts_together_are_no_more_than_the_whole() {
         for descriptors in (DESCRIPTORS_MIN..3_000).chain([20_000, 65_536, 1 << 30, usize::MAX]) {
             let budget = Budget::of(descriptors);
-            let with_refused = |served: usize| served + super::super::places::refusals(served);
+            let with_refused =
+                |served: usize| served + super::super::connection_slots::refusals(served);
             let listeners = with_refused(budget.public) + with_refused(budget.cluster);
             let own = descriptors - listeners;
             let enough = own >= (descriptors / 2).min(OWN_MAX);

@@ -66,6 +66,18 @@ pub enum ApiError {
     /// The secret is missing or wrong.
     #[error("send the cluster secret as `Authorization: Bearer SECRET`")]
     Unauthorized,
+    /// The connection is not encrypted, and here it has to be.
+    #[error(
+        "this node takes encrypted connections only (`tls` is `require`): ask by https, with the \
+         certificates that `botmesh certificates` writes"
+    )]
+    TlsRequired,
+    /// The connection is encrypted, and its other end has shown no certificate.
+    #[error(
+        "show a certificate of this group: `botmesh certificates` writes one for programs that are \
+         no nodes"
+    )]
+    CertificateRequired,
     /// There is no such route.
     #[error("there is no such route here; the cluster listener's /v1/openapi.json lists the API's")]
     NoRoute,
@@ -172,6 +184,7 @@ impl ApiError {
             | Self::Full(Limit::KeyBytes) => StatusCode::BAD_REQUEST,
             Self::TooLarge { .. } | Self::Full(Limit::ValueBytes) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Unauthorized => StatusCode::UNAUTHORIZED,
+            Self::TlsRequired | Self::CertificateRequired => StatusCode::FORBIDDEN,
             Self::NoRoute
             | Self::SessionExpired
             | Self::UnknownTicket
@@ -202,6 +215,8 @@ impl ApiError {
             Self::BodyBroken => "body_broken",
             Self::TooLarge { .. } => "too_large",
             Self::Unauthorized => "unauthorized",
+            Self::TlsRequired => "tls_required",
+            Self::CertificateRequired => "certificate_required",
             Self::NoRoute => "no_such_route",
             Self::Method => "method_not_allowed",
             Self::SessionExpired => "session_expired",

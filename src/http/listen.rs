@@ -3,7 +3,7 @@
 //! Problem: whoever can reach a port can open connections without end, send headers a byte a
 //! minute, or keep a stopping process alive with one open stream. Idea: own accept loop over
 //! hyper's HTTP/1 connection, which bounds the size and number of headers and the time they take
-//! (`axum::serve` bounds none of them), a place for each connection ([`Places`]), a few more in which
+//! (`axum::serve` bounds none of them), a place for each connection ([`ConnectionSlots`]), a few more in which
 //! those are refused for whom there is none, and a stop in two steps: connections are told to finish,
 //! then after [`Limits::grace`] they are dropped.
 //!
@@ -12,7 +12,6 @@
 //! connection's task is owned and awaited by [`serve`]; when `serve` returns, none is left.
 
 use std::convert::Infallible;
-use std::future::Future;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,21 +19,26 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::response::IntoResponse;
-use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
+use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
 use super::body;
+use super::connection_slots::{
+    ConnectionSlot, ConnectionSlots, IDLE_MIN, Socket, TrackedBody, refusals,
+};
 use super::error::ApiError;
-use super::places::{Answer, IDLE_MIN, Place, Places, Socket, refusals};
 use super::seldom::Seldom;
+use crate::tls::Tls;
+use crate::tls::accept::{Channel, accept as accept_tls};
+use crate::tls::stream::Stream;
 
 /// The bounds of a listener (guarantees K5, M3).
 #[derive(Clone, Copy, Debug)]
@@ -79,19 +83,33 @@ pub async fn serve(
     limits: Limits,
     stop: CancellationToken,
 ) -> io::Result<()> {
-    serve_in(Places::new(limits.connections_max), listener, app, limits, stop).await
+    serve_in(ConnectionSlots::new(limits.connections_max), listener, app, limits, stop).await
 }
 
 /// As [`serve`], with places that others look at. They bound the connections, and
 /// [`Limits::connections_max`] does not.
 pub async fn serve_in(
-    places: Places,
+    places: ConnectionSlots,
     listener: TcpListener,
     app: Router,
     limits: Limits,
     stop: CancellationToken,
 ) -> io::Result<()> {
-    let builder = connection_builder(limits);
+    serve_with(Tls::off(), places, listener, app, limits, stop).await
+}
+
+/// As [`serve_in`], for a cluster listener that speaks TLS to whoever begins with it. Where TLS is required,
+/// put [`require_tls`](super::encrypted::require_tls) around the application.
+pub async fn serve_with(
+    tls: Tls,
+    places: ConnectionSlots,
+    listener: TcpListener,
+    app: Router,
+    limits: Limits,
+    stop: CancellationToken,
+) -> io::Result<()> {
+    let door = Door { tls, app, builder: connection_builder(limits), within: limits.head_time_max };
+    let door = Arc::new(door);
     let refused = Arc::new(Semaphore::new(refusals(places.max())));
     let (mut no_place, mut no_accept) = (Seldom::default(), Seldom::default());
     let mut open = JoinSet::new();
@@ -106,8 +124,7 @@ pub async fn serve_in(
         };
         let refusal = loop {
             if let Some(place) = places.take() {
-                let (app, builder) = (app.clone(), builder.clone());
-                open.spawn(connection(stream, app, builder, place, finish.clone()));
+                open.spawn(connection(stream, door.clone(), place, finish.clone()));
                 continue 'accepting;
             }
             tokio::select! {
@@ -122,9 +139,9 @@ pub async fn serve_in(
         if let Some(times) = no_place.happened() {
             tracing::warn!(times, max, "connections were refused: all places are busy");
         }
-        let builder = builder.clone();
+        let door = door.clone();
         open.spawn(async move {
-            refuse(stream, builder, max).await;
+            refuse(stream, &door, max).await;
             drop(refusal);
         });
     }
@@ -182,28 +199,63 @@ fn connection_builder(limits: Limits) -> Builder {
     builder
 }
 
-/// One connection, from accept to close.
-fn connection(
-    stream: TcpStream,
+/// What every connection of a listener meets.
+struct Door {
+    tls: Tls,
     app: Router,
     builder: Builder,
-    place: Arc<Place>,
+    /// How long a connection may take to be encrypted.
+    within: Duration,
+}
+
+impl Door {
+    /// Nothing where the other end has gone, is too slow, or has no certificate of the group.
+    async fn open(&self, stream: TcpStream) -> Option<(Stream, Channel)> {
+        let peer = stream.peer_addr();
+        match tokio::time::timeout(self.within, accept_tls(&self.tls, stream)).await {
+            Ok(Ok(opened)) => Some(opened),
+            Ok(Err(error)) => {
+                self.tls.refused_caller(peer.ok(), &error);
+                None
+            }
+            Err(_) => None,
+        }
+    }
+}
+
+/// One connection, from accept to close.
+async fn connection(
+    stream: TcpStream,
+    door: Arc<Door>,
+    place: Arc<ConnectionSlot>,
     finish: CancellationToken,
-) -> impl Future<Output = ()> {
-    let asked = place.clone();
-    let service = service_fn(move |request: Request<Incoming>| {
+) {
+    let opened = tokio::select! {
+        opened = door.open(stream) => opened,
+        () = finish.cancelled() => None,
+        () = place.lost() => None,
+    };
+    let Some((stream, channel)) = opened else { return };
+    let (asked, app) = (place.clone(), door.app.clone());
+    let service = service_fn(move |mut request: Request<Incoming>| {
         let busy = asked.busy();
+        request.extensions_mut().insert(channel);
         let answer = app.clone().oneshot(request.map(Body::new));
         async move {
             let response = answer.await?;
-            Ok::<_, Infallible>(response.map(|body| Answer { body, _busy: busy }))
+            if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                busy.stay();
+            }
+            Ok::<_, Infallible>(response.map(|body| TrackedBody { body, _busy: busy }))
         }
     });
-    async move {
-        let socket = Socket { stream, place: place.clone() };
-        let serving = builder.serve_connection(TokioIo::new(socket), service);
+    let (open, closed) = oneshot::channel();
+    let socket = Socket { stream, place: place.clone(), _open: open };
+    let ended = {
+        let serving = door.builder.serve_connection(TokioIo::new(socket), service);
+        let serving = serving.with_upgrades();
         tokio::pin!(serving);
-        let ended = tokio::select! {
+        tokio::select! {
             ended = serving.as_mut() => ended,
             () = finish.cancelled() => {
                 serving.as_mut().graceful_shutdown();
@@ -220,15 +272,17 @@ fn connection(
                     }
                 }
             }
-        };
-        if let Err(error) = ended {
-            tracing::trace!(%error, "connection ended");
         }
+    };
+    if let Err(error) = ended {
+        tracing::trace!(%error, "connection ended");
     }
+    // Upgraded, it belongs to whoever has answered, and ends with that one's work. Nothing is ever sent.
+    let _ = closed.await;
 }
 
 /// Says on a connection that there is no place for it, and closes it.
-async fn refuse(stream: TcpStream, mut builder: Builder, max: usize) {
+async fn refuse(stream: TcpStream, door: &Door, max: usize) {
     let service = service_fn(move |request: Request<Incoming>| async move {
         // A client that is still sending when the connection closes loses the answer.
         let rest = body::read(Body::new(request.into_body()), 0);
@@ -236,6 +290,11 @@ async fn refuse(stream: TcpStream, mut builder: Builder, max: usize) {
         let why = ApiError::Crowded { what: "open connections", max };
         Ok::<_, Infallible>(why.into_response())
     });
-    let serving = builder.keep_alive(false).serve_connection(TokioIo::new(stream), service);
-    let _ = tokio::time::timeout(REFUSAL_MAX, serving).await;
+    let mut builder = door.builder.clone();
+    let refusal = async {
+        // In clear, who speaks TLS would take it for that of a node without.
+        let Some((stream, _)) = door.open(stream).await else { return };
+        let _ = builder.keep_alive(false).serve_connection(TokioIo::new(stream), service).await;
+    };
+    let _ = tokio::time::timeout(REFUSAL_MAX, refusal).await;
 }

@@ -13,9 +13,8 @@ use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
-use tokio_util::sync::CancellationToken;
 
-use super::body::Room;
+use super::body::BodyBudget;
 use super::error::ApiError;
 use super::gate::Gate;
 use super::{body, gate, webchat as chat_page};
@@ -28,9 +27,21 @@ impl Bot {
     /// provider, the chat page at `/` and `/chat`: to be nested into the user's own app (guarantee L9).
     /// It binds nothing.
     ///
+    /// An open page holds a connection until the bot stops. A server that lets its connections end
+    /// waits for that, so stop the bot as part of the server's shutdown, not after it:
+    ///
     /// ```
-    /// # fn mount(bot: botmesh::bot::Bot) -> axum::Router {
-    /// axum::Router::new().nest("/bot", bot.router())
+    /// # use botmesh::bot::Bot;
+    /// # async fn serve(bot: Bot, listener: tokio::net::TcpListener) -> std::io::Result<()> {
+    /// # let signal = async {}; // Ctrl-C, say
+    /// let app: axum::Router = axum::Router::new().nest("/bot", bot.router());
+    /// let shutdown = async move {
+    ///     signal.await;
+    ///     if let Err(error) = bot.stop().await {
+    ///         eprintln!("the bot stopped in disorder: {error}");
+    ///     }
+    /// };
+    /// axum::serve(listener, app).with_graceful_shutdown(shutdown).await
     /// # }
     /// ```
     pub fn router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
@@ -42,9 +53,7 @@ impl Bot {
         if !self.has_provider(webchat::CHANNEL) {
             return hooks;
         }
-        let (channel, stop) = (webchat::CHANNEL.to_owned(), CancellationToken::new());
-        let options = chat_page::Options { channel, nodes: Vec::new(), stop };
-        hooks.merge(chat_page::router(self.store(), options))
+        hooks.merge(chat_page::mounted(self.store(), webchat::CHANNEL, self.link()))
     }
 }
 
@@ -91,11 +100,11 @@ pub fn webhooks<S: Clone + Send + Sync + 'static>(webhooks: Webhooks) -> Router<
         .route("/webhooks/{provider}/", any(handle))
         .route("/webhooks/{provider}/{*path}", any(handle))
         .layer(from_fn_with_state(Gate::new(WEBHOOKS_IN_FLIGHT_MAX), gate::admit))
-        .with_state((Arc::new(webhooks), Room::new(LARGE_BODIES_BYTES_MAX)))
+        .with_state((Arc::new(webhooks), BodyBudget::new(LARGE_BODIES_BYTES_MAX)))
 }
 
 async fn handle(
-    State((webhooks, room)): State<(Arc<Webhooks>, Room)>,
+    State((webhooks, budget)): State<(Arc<Webhooks>, BodyBudget)>,
     params: RawPathParams,
     request: Request,
 ) -> Result<Response, ApiError> {
@@ -103,7 +112,7 @@ async fn handle(
     let hook = part("provider").and_then(|id| webhooks.hooks.get(id)).ok_or(ApiError::NoRoute)?;
     let path = part("path").unwrap_or_default().to_owned();
     let (parts, raw) = request.into_parts();
-    let (body, _taken) = body::read_within(raw, WEBHOOK_BYTES_MAX, Some(&room)).await?;
+    let (body, _taken) = body::read_within(raw, WEBHOOK_BYTES_MAX, Some(&budget)).await?;
     let headers = parts.headers.iter().filter_map(|(name, value)| {
         // A header that is not text is none a signature or an event type comes in.
         Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))
@@ -127,4 +136,72 @@ async fn handle(
         headers.append(name, value);
     }
     Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use axum::body::Body;
+    use axum::http::header::LOCATION;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
+    use tower::ServiceExt;
+
+    use super::*;
+
+    async fn bot() -> Bot {
+        Bot::builder().provider(webchat::Webchat).build().await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn l9_a_mounted_page_is_served_where_its_stream_is_beside_it() {
+        let bot = bot().await;
+        let app: Router = Router::new()
+            .nest("/bot", bot.router())
+            .nest("/a/chat", bot.router())
+            .merge(bot.router());
+        for (path, leads_to) in [
+            ("/bot", Some("./bot/chat")),
+            ("/bot?chat=ann&x=%2F", Some("./bot/chat?chat=ann&x=%2F")),
+            ("/a/chat", Some("./chat/chat")),
+            ("/bot/chat?chat=ann", None),
+            ("/a/chat/chat", None),
+            ("/chat", None),
+            ("/", None),
+        ] {
+            let request = axum::http::Request::get(path).body(Body::empty()).unwrap();
+            let response = app.clone().oneshot(request).await.unwrap();
+            let status = if leads_to.is_some() { 307 } else { 200 };
+            assert_eq!(response.status().as_u16(), status, "{path}");
+            let location = response.headers().get(LOCATION).map(|value| value.to_str().unwrap());
+            assert_eq!(location, leads_to, "{path}");
+        }
+    }
+
+    #[tokio::test]
+    async fn l9_an_open_page_does_not_keep_the_program_from_stopping() {
+        let bot = bot().await;
+        bot.start().await.unwrap();
+        let app: Router = Router::new().nest("/bot", bot.router());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+        let shutdown = async move {
+            let _ = stopped.await;
+            bot.stop().await.unwrap();
+        };
+        let server = tokio::spawn(async move {
+            axum::serve(listener, app).with_graceful_shutdown(shutdown).await
+        });
+        let mut page = TcpStream::connect(address).await.unwrap();
+        let request = b"GET /bot/webchat/events?chat=ann HTTP/1.1\r\nhost: x\r\n\r\n";
+        page.write_all(request).await.unwrap();
+        let mut head = [0; 12];
+        page.read_exact(&mut head).await.unwrap();
+        assert_eq!(&head, b"HTTP/1.1 200");
+        stop.send(()).unwrap();
+        let ended = tokio::time::timeout(Duration::from_secs(20), server).await;
+        ended.expect("the server ends under an open page").unwrap().unwrap();
+    }
 }

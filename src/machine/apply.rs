@@ -55,8 +55,8 @@ impl Machine {
     }
 
     fn forget_lanes(&mut self, node: NodeId) {
-        let lanes = self.tables.lanes.range((node, 0)..=(node, u16::MAX), usize::MAX, |_| true);
-        let lanes: Vec<(NodeId, u16)> = lanes.into_iter().map(|(key, _)| *key).collect();
+        let lanes = self.tables.lanes.range((node, 0)..=(node, u16::MAX));
+        let lanes: Vec<(NodeId, u16)> = lanes.map(|(key, _)| *key).collect();
         for lane in lanes {
             self.tables.lanes.remove(&lane);
         }

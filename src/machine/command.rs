@@ -202,6 +202,25 @@ pub enum Op {
         /// The message's ticket.
         ticket: TicketId,
     },
+    /// The holder gives the journaled message of this ticket to another replica, having done nothing with
+    /// it: it keeps its place, counts no attempt, and its turn is granted there at once. Refused unless the
+    /// authority holds exactly this ticket.
+    Reassign {
+        /// The bot.
+        prefix: Prefix,
+        /// The message's ticket.
+        ticket: TicketId,
+        /// The live replica that gets it.
+        to: Incarnation,
+    },
+    /// The holder gives the journaled message of this ticket up, whatever attempts are left: it becomes a dead
+    /// letter, and the ticket ends. Refused unless the authority holds exactly this ticket.
+    GiveUp {
+        /// The bot.
+        prefix: Prefix,
+        /// The message's ticket.
+        ticket: TicketId,
+    },
 }
 
 /// A reply on its way out.

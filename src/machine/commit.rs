@@ -50,14 +50,14 @@ pub(crate) struct Draft<'a> {
 }
 
 /// Why one operation cannot be done.
-enum Fault {
+enum Rejection {
     Superseded(Option<Revision>),
     Fenced(QueueKey),
     SessionExpired,
     Full(Limit),
 }
 
-impl From<Limit> for Fault {
+impl From<Limit> for Rejection {
     fn from(limit: Limit) -> Self {
         Self::Full(limit)
     }
@@ -70,7 +70,7 @@ impl Machine {
         ops: &[Op],
         effects: &mut Vec<Effect>,
     ) -> Reply {
-        self.settle_for(by, ops, effects);
+        self.reap_for(by, ops, effects);
         let acting = match self.check_commit(by, ops) {
             Ok(acting) => acting,
             Err(refusal) => return Reply::Refused(refusal),
@@ -137,11 +137,19 @@ impl Machine {
             }
             Op::Home { prefix, channel, lead } => {
                 self.intern(prefix).expect("the draft found room");
-                self.set_home(prefix, channel, lead.as_deref(), effects);
+                self.set_channel_owner(prefix, channel, lead.as_deref(), effects);
             }
             Op::Begin { prefix, ticket } => {
                 let prefix = self.prefix_id(prefix).expect("the draft found its ticket");
                 self.set_begun(TicketKey { prefix, ticket: *ticket }, true);
+            }
+            Op::Reassign { prefix, ticket, to } => {
+                let prefix = self.prefix_id(prefix).expect("the draft found its ticket");
+                self.reassign(TicketKey { prefix, ticket: *ticket }, *to, effects);
+            }
+            Op::GiveUp { prefix, ticket } => {
+                let prefix = self.prefix_id(prefix).expect("the draft found its ticket");
+                self.give_up(TicketKey { prefix, ticket: *ticket }, effects);
             }
         }
         Revision(0)
@@ -170,16 +178,16 @@ impl<'a> Draft<'a> {
         for (place, op) in ops.iter().enumerate() {
             let place = u32::try_from(place).unwrap_or(u32::MAX);
             self.op(op).map_err(|fault| match fault {
-                Fault::Superseded(found) => Refusal::Superseded { op: place, found },
-                Fault::Fenced(queue) => Refusal::Fenced { holder: self.machine.holder(&queue) },
-                Fault::SessionExpired => Refusal::SessionExpired,
-                Fault::Full(limit) => Refusal::Full { op: place, limit },
+                Rejection::Superseded(found) => Refusal::Superseded { op: place, found },
+                Rejection::Fenced(queue) => Refusal::Fenced { holder: self.machine.holder(&queue) },
+                Rejection::SessionExpired => Refusal::SessionExpired,
+                Rejection::Full(limit) => Refusal::Full { op: place, limit },
             })?;
         }
         Ok(())
     }
 
-    fn op(&mut self, op: &'a Op) -> Result<(), Fault> {
+    fn op(&mut self, op: &'a Op) -> Result<(), Rejection> {
         match op {
             Op::Put { row, value, expect, ttl_ms } => self.put(row, value, *expect, *ttl_ms),
             Op::Delete { row, expect } => self.delete(row, *expect),
@@ -191,11 +199,23 @@ impl<'a> Draft<'a> {
                 if let Some(session) = session
                     && self.machine.acting_replica(*session, prefix).is_none()
                 {
-                    return Err(Fault::SessionExpired);
+                    return Err(Rejection::SessionExpired);
                 }
                 Ok(self.post(prefix, message)?)
             }
             Op::Keep { prefix, ticket, .. } => self.keep(prefix, *ticket),
+            Op::Reassign { prefix, ticket, to } => {
+                if self.machine.acting_replica(*to, prefix).is_none() {
+                    return Err(Rejection::SessionExpired);
+                }
+                self.leave_unhandled(prefix, *ticket).map(drop)
+            }
+            Op::GiveUp { prefix, ticket } => {
+                let key = self.leave_unhandled(prefix, *ticket)?;
+                let queue = QueueKey::clone(&self.machine.live_ticket(key).queue);
+                *self.lines.entry(queue).or_default() -= 1;
+                Ok(())
+            }
             Op::Home { prefix, channel, lead } => {
                 check_key(channel)?;
                 check_key(lead.as_deref().unwrap_or_default())?;
@@ -209,14 +229,14 @@ impl<'a> Draft<'a> {
         self.rows.get(row).copied().unwrap_or_else(stored)
     }
 
-    fn expect(&self, row: &RowKey, expect: Expect) -> Result<(), Fault> {
+    fn expect(&self, row: &RowKey, expect: Expect) -> Result<(), Rejection> {
         let found = self.revision_of(row);
         let met = match expect {
             Expect::Any => true,
             Expect::Absent => found.is_none(),
             Expect::Revision(revision) => found == Some(revision),
         };
-        if met { Ok(()) } else { Err(Fault::Superseded(found)) }
+        if met { Ok(()) } else { Err(Rejection::Superseded(found)) }
     }
 
     fn put(
@@ -225,7 +245,7 @@ impl<'a> Draft<'a> {
         value: &[u8],
         expect: Expect,
         ttl_ms: Option<u64>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), Rejection> {
         check_key(&row.key)?;
         check_value(value)?;
         self.prefix(&row.prefix)?;
@@ -237,7 +257,7 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    fn delete(&mut self, row: &'a RowKey, expect: Expect) -> Result<(), Fault> {
+    fn delete(&mut self, row: &'a RowKey, expect: Expect) -> Result<(), Rejection> {
         self.expect(row, expect)?;
         self.rows.insert(row, None);
         Ok(())
@@ -248,22 +268,22 @@ impl<'a> Draft<'a> {
     }
 
     /// The queue whose holder a refusal names.
-    fn fenced(&self, key: Option<TicketKey>, prefix: &Prefix) -> Fault {
+    fn fenced(&self, key: Option<TicketKey>, prefix: &Prefix) -> Rejection {
         let ticket = key.and_then(|key| self.machine.tables.tickets.get(&key));
-        Fault::Fenced(match ticket {
+        Rejection::Fenced(match ticket {
             Some(ticket) => QueueKey::clone(&ticket.queue),
             None => turn_of(prefix, ""),
         })
     }
 
-    fn acknowledge(&mut self, prefix: &Prefix, ticket: TicketId) -> Result<(), Fault> {
+    fn acknowledge(&mut self, prefix: &Prefix, ticket: TicketId) -> Result<(), Rejection> {
         let key = self.holds(prefix, ticket)?;
         self.acknowledged.insert(key);
         Ok(())
     }
 
     /// Refuses what only the holder may do with its own ticket.
-    fn holds(&self, prefix: &Prefix, ticket: TicketId) -> Result<TicketKey, Fault> {
+    fn holds(&self, prefix: &Prefix, ticket: TicketId) -> Result<TicketKey, Rejection> {
         match self.ticket_key(prefix, ticket) {
             Some(key) if self.acting.holder == Some(key) && !self.released.contains(&key) => {
                 Ok(key)
@@ -272,8 +292,22 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// The holder lets go of its own message, which must be journaled and still to be handled.
+    fn leave_unhandled(
+        &mut self,
+        prefix: &Prefix,
+        ticket: TicketId,
+    ) -> Result<TicketKey, Rejection> {
+        let key = self.holds(prefix, ticket)?;
+        if self.acknowledged.contains(&key) || !self.machine.tables.journal.contains(&key) {
+            return Err(self.fenced(Some(key), prefix));
+        }
+        self.released.insert(key);
+        Ok(key)
+    }
+
     /// A release in a commit is the holder's: of its own ticket, or of another of its session.
-    fn release(&mut self, prefix: &Prefix, ticket: TicketId) -> Result<(), Fault> {
+    fn release(&mut self, prefix: &Prefix, ticket: TicketId) -> Result<(), Rejection> {
         let key = self.ticket_key(prefix, ticket);
         let owner = |key: &TicketKey| self.machine.tables.tickets.get(key).map(|found| found.owner);
         let acting = self.acting.holder.as_ref().and_then(owner);
@@ -292,7 +326,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Only the holder of a turn ends its own ticket so, and only where the message has had its effect.
-    fn keep(&mut self, prefix: &Prefix, ticket: TicketId) -> Result<(), Fault> {
+    fn keep(&mut self, prefix: &Prefix, ticket: TicketId) -> Result<(), Rejection> {
         let key = self.ticket_key(prefix, ticket);
         let Some(key) = key.filter(|key| self.acting.holder == Some(*key)) else {
             return Err(self.fenced(key, prefix));
@@ -306,7 +340,12 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    fn send(&mut self, prefix: &'a Prefix, chat: &'a str, send: &'a Outgoing) -> Result<(), Fault> {
+    fn send(
+        &mut self,
+        prefix: &'a Prefix,
+        chat: &'a str,
+        send: &'a Outgoing,
+    ) -> Result<(), Rejection> {
         [chat, &send.id, &send.in_reply_to].into_iter().try_for_each(check_key)?;
         check_value(&send.body)?;
         self.prefix(prefix)?;

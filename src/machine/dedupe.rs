@@ -17,7 +17,7 @@ use super::levels::LEVEL_CHAT_IDS;
 use super::limits::SWEEP_MAX;
 use super::reply::Effect;
 use super::state::Machine;
-use super::tables::Seen;
+use super::tables::SeenMessage;
 use crate::types::Prefix;
 
 /// Keys of one chat under which its messages are looked for. Part of what an entry means.
@@ -66,7 +66,11 @@ impl Machine {
 
     /// Whether a message was seen, and then whether its body was the same, as far as one can tell.
     /// `is_kept` may leave out what is about to be forgotten.
-    pub(crate) fn seen(&self, marks: &Marks, is_kept: impl Fn(&Seen) -> bool) -> Option<bool> {
+    pub(crate) fn seen(
+        &self,
+        marks: &Marks,
+        is_kept: impl Fn(&SeenMessage) -> bool,
+    ) -> Option<bool> {
         let find = |digest: &Digest| {
             let seen = self.tables.seen.get(digest);
             seen.filter(|seen| !self.is_forgotten(seen.seen_ms) && is_kept(seen))
@@ -90,7 +94,7 @@ impl Machine {
     pub(crate) fn remember(&mut self, marks: &Marks) {
         self.tables.meta.seen += 1;
         let order = self.tables.meta.seen;
-        let seen = Seen { body: marks.body, seen_ms: self.tables.meta.now_ms, order };
+        let seen = SeenMessage { body: marks.body, seen_ms: self.tables.meta.now_ms, order };
         if let Some(old) = self.tables.seen.insert(marks.own, seen) {
             self.index.seen.remove(old.order);
         }

@@ -21,6 +21,12 @@ pub(crate) fn of_parts(parts: &[&[u8]]) -> Digest {
     of(&bytes)
 }
 
+/// A record's term in the hash of a state. That is a sum, so nothing needs sorting.
+pub(crate) fn of_record(key: &[u8], value: &[u8]) -> u64 {
+    let digest = u128::from_be_bytes(of_parts(&[key, value]));
+    (digest >> 64) as u64 ^ digest as u64
+}
+
 /// 64 bits of the digest of one part.
 pub(crate) fn short(bytes: &[u8]) -> u64 {
     let (low, _) = sip128(bytes);

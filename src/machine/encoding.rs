@@ -1,7 +1,7 @@
 //! The binary form of stored records.
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::records::LoadError;
 
@@ -13,8 +13,21 @@ fn config() -> impl bincode::config::Config {
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+    // Enough for most records, which would otherwise grow four times.
+    let mut bytes = Vec::with_capacity(128);
+    encode_onto(value, &mut bytes);
+    bytes
+}
+
+pub(crate) fn encode_onto<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
     // Fails only on types bincode has no form for, which the golden test would meet.
-    bincode::serde::encode_to_vec(value, config()).expect("every stored type has a bincode form")
+    bincode::serde::encode_into_std_write(value, bytes, config())
+        .expect("every stored type has a bincode form");
+}
+
+/// For bytes that were encoded in this process.
+pub(crate) fn decode_borrowed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
+    bincode::serde::borrow_decode_from_slice(bytes, config()).ok().map(|(value, _)| value)
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LoadError> {

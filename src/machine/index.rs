@@ -99,7 +99,7 @@ impl Index {
                 index.replicas.entry(session.prefix_id).or_default().insert(*incarnation);
             }
         }
-        for (incarnation, _) in tables.endings.iter() {
+        for (incarnation, _) in tables.ending_sessions.iter() {
             if index.holdings.insert(*incarnation, Holdings::default()).is_some() {
                 return corrupt("a session lives and has ended");
             }
@@ -197,6 +197,7 @@ impl Index {
     }
 
     fn build_outboxes(&mut self, tables: &Tables) -> Result<(), LoadError> {
+        let mut send_ids = Vec::new();
         for (chat, outbox) in tables.outboxes.iter() {
             match outbox.owner.map(|owner| self.holdings.get_mut(&owner)) {
                 Some(Some(holdings)) => drop(holdings.outboxes.insert(chat.clone())),
@@ -209,15 +210,17 @@ impl Index {
             for number in outbox.known..=outbox.last {
                 let key = EntryKey { chat: chat.clone(), number };
                 let digest = match tables.entries.get(&key) {
-                    Some(entry) => send_digest(chat, &entry.id),
+                    Some(entry) => send_digest(chat, entry.view().id),
                     None => match tables.sent_ids.get(&key) {
                         Some(digest) => *digest,
                         None => return corrupt("an outbox misses an entry"),
                     },
                 };
-                self.send_ids.insert(digest);
+                send_ids.push(digest);
             }
         }
+        // All at once: that is faster, and the tree's nodes are full.
+        self.send_ids = send_ids.into_iter().collect();
         Ok(())
     }
 }
@@ -228,12 +231,12 @@ pub(crate) struct Progress {
     /// Every end is one apply, as in a program before these.
     #[cfg(test)]
     pub(crate) never_in_slices: bool,
-    /// Tickets may wait elsewhere than at their home, as below level 5: for a look at the invariants.
+    /// Tickets may wait elsewhere than with their channel's owner, as below level 5: for a look at the invariants.
     pub(crate) may_be_abroad: bool,
     /// How much of what the dead left this entry has freed.
     pub(crate) freed: usize,
     /// Queues in which the dead have nothing: whoever ended since left nothing either.
-    pub(crate) settled: Hashed<QueueKey, ()>,
+    pub(crate) reaped: Hashed<QueueKey, ()>,
 }
 
 /// The queue of a chat's turn.

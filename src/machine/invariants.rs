@@ -43,7 +43,7 @@ impl Machine {
     }
 
     fn check_endings(&self) {
-        for (session, _) in self.tables.endings.iter() {
+        for (session, _) in self.tables.ending_sessions.iter() {
             assert!(session.0 <= self.tables.meta.incarnation, "{session} is allocated");
             assert!(!self.tables.sessions.contains(session), "{session} has ended for good");
             assert!(self.index.holdings.contains_key(session), "{session} left something");
@@ -82,8 +82,12 @@ impl Machine {
                     Some(session) => {
                         let waits = found.grant.is_none() && self.tables.journal.contains(&key);
                         if waits && !self.progress.may_be_abroad {
-                            let home = self.owner_at_home(prefix, &queue.name, Some(session));
-                            assert_eq!(home, Some(session), "{ticket} waits at its home");
+                            let owner = self.channel_owner(prefix, &queue.name, Some(session));
+                            assert_eq!(
+                                owner,
+                                Some(session),
+                                "{ticket} waits with its channel's owner"
+                            );
                         }
                         let owner = self.tables.sessions.get(&session);
                         let owner = owner.expect("a ticket's owner lives");

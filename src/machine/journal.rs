@@ -12,7 +12,7 @@ use super::index::turn_of;
 use super::levels::LEVEL_INTERRUPTIONS;
 use super::limits::{check_key, check_value};
 use super::records::JournalRecord;
-use super::reply::{Admission, Effect, Limit, Refusal, Reply};
+use super::reply::{Admission, Effect, Grant, Limit, Refusal, Reply};
 use super::state::Machine;
 use super::tables::TicketKey;
 use crate::types::{Incarnation, Prefix, TicketId};
@@ -55,9 +55,9 @@ impl Machine {
             Command::Commit { by, ops } => (by, ops),
             _ => return Err(Reply::Refused(Refusal::Fenced { holder: None })),
         };
-        self.settle_for(by, ops, effects);
+        self.reap_for(by, ops, effects);
         for message in messages {
-            self.settle(&turn_of(prefix, &message.chat), effects);
+            self.reap(&turn_of(prefix, &message.chat), effects);
         }
         let acting = self.acting_for(by).map_err(Reply::Refused)?;
         let mut draft = Draft::new(self, &acting);
@@ -84,7 +84,7 @@ impl Machine {
             return Admission::Duplicate { same_body };
         }
         let queue = turn_of(prefix, &message.chat);
-        self.settle(&queue, effects);
+        self.reap(&queue, effects);
         let room = || self.check_line(self.line_len(&queue));
         if let Err(limit) = self.check_message(message).and_then(|()| room()) {
             return Admission::Full(limit);
@@ -98,7 +98,7 @@ impl Machine {
             attempts: 0,
         };
         let prefix_id = self.prefix_id(prefix).expect("the caller interned it");
-        let owner = self.owner_at_home(prefix_id, &message.chat, owner);
+        let owner = self.channel_owner(prefix_id, &message.chat, owner);
         let key = self.enqueue(&queue, owner, effects);
         self.tables.journal.insert(key, Arc::new(record));
         Admission::Fresh { ticket: key.ticket, grant: self.live_ticket(key).grant }
@@ -130,11 +130,16 @@ impl Machine {
         }
         if !last {
             self.ungrant(key);
-            self.return_home(key, effects);
+            self.return_to_channel_owner(key, effects);
             let queue = self.live_ticket(key).queue.clone();
             return self.grant_head(&queue, effects);
         }
-        let record = self.tables.journal.remove(&key).expect("it was there above");
+        self.give_up(key, effects);
+    }
+
+    /// A message that is in the journal becomes a dead letter.
+    pub(crate) fn give_up(&mut self, key: TicketKey, effects: &mut Vec<Effect>) {
+        let record = self.tables.journal.remove(&key).expect("callers found its record");
         self.forget_interruptions(key);
         let queue = self.live_ticket(key).queue.clone();
         effects.push(Effect::DeadLettered {
@@ -148,13 +153,28 @@ impl Machine {
         self.grant_head(&queue, effects);
     }
 
+    /// A granted message goes to another replica as if it had come there.
+    pub(crate) fn reassign(&mut self, key: TicketKey, to: Incarnation, effects: &mut Vec<Effect>) {
+        let ticket = self.live_ticket(key);
+        let (queue, had, grant) = (ticket.queue.clone(), ticket.owner, ticket.grant);
+        if let (Some(session), Some(Grant { fence, .. })) = (had, grant) {
+            effects.push(Effect::Revoked { session, ticket: key.ticket, fence });
+            if let Some(holdings) = self.index.holdings.get_mut(&session) {
+                holdings.tickets.remove(&key);
+            }
+        }
+        self.ungrant(key);
+        self.own(key, Some(to), effects);
+        self.grant_head(&queue, effects);
+    }
+
     fn keep_dead(&mut self, key: TicketKey, record: Arc<JournalRecord>) {
         self.tables.dead.insert(key, record);
         let all = TicketKey { prefix: key.prefix, ticket: TicketId(0) }..=TicketKey {
             prefix: key.prefix,
             ticket: TicketId(u64::MAX),
         };
-        let kept = self.tables.dead.range(all, usize::MAX, |_| true);
+        let kept: Vec<_> = self.tables.dead.range(all).collect();
         let max = self.tables.meta.limits.dead_letters_max as usize;
         let over = kept.len().saturating_sub(max);
         let oldest: Vec<TicketKey> = kept.iter().take(over).map(|(key, _)| **key).collect();
@@ -178,7 +198,7 @@ impl Machine {
         let mut record = JournalRecord::clone(record);
         if retry {
             let queue = turn_of(prefix, &record.chat);
-            self.settle(&queue, effects);
+            self.reap(&queue, effects);
             if let Err(limit) = self.check_line(self.line_len(&queue)) {
                 return Reply::Full(limit);
             }

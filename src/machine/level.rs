@@ -67,6 +67,7 @@ impl Op {
             | Self::Post { .. } => 1,
             Self::Keep { .. } | Self::Home { .. } => 2,
             Self::Begin { .. } => 6,
+            Self::Reassign { .. } | Self::GiveUp { .. } => 7,
         }
     }
 }
@@ -109,7 +110,7 @@ mod tests {
         let known: Vec<u8> = (1..=19).chain([21, 22, 23, 24]).collect();
         assert_eq!(
             (Tables::TAGS, LEVEL),
-            (&known[..], 6),
+            (&known[..], 7),
             "list it under its level, and raise that"
         );
     }

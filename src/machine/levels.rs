@@ -11,15 +11,16 @@ pub const LEVEL_LOWEST: u32 = 1;
 /// | 2 | `EnsureTask`, `ReturnTask`, `Rekey`, `GiveUpSession`, `RaiseLevel`; `Op::Keep`, `Op::Home`; tables 19, 21, 22 |
 /// | 3 | `SetLimits` |
 /// | 4 | a session with many turns ends in slices; table 23 |
-/// | 5 | what a rekeyed chat has waiting goes to its home |
+/// | 5 | what a rekeyed chat has waiting goes to its channel's owner |
 /// | 6 | `Op::Begin`, `EndReason::GivenUp`; ends of processes count for messages; message ids are their chat's; table 24 |
-pub const LEVEL: u32 = 6;
+/// | 7 | `Op::Reassign`, `Op::GiveUp` |
+pub const LEVEL: u32 = 7;
 
 /// From this level on, a session that has much ends in slices.
 pub(crate) const LEVEL_SLICES: u32 = 4;
 
-/// From this level on, a chat whose key changes leaves what waits to its home. What went elsewhere
-/// before goes home when it comes back, or when whoever has it ends.
+/// From this level on, a chat whose key changes leaves what waits to its channel's owner. What went elsewhere
+/// before goes there when it comes back, or when whoever has it ends.
 pub(crate) const LEVEL_REKEY_HOME: u32 = 5;
 
 /// From this level on, the end of a process counts an attempt for what it was handling.
@@ -27,3 +28,6 @@ pub(crate) const LEVEL_INTERRUPTIONS: u32 = 6;
 
 /// From this level on, the same message id in two chats is two messages.
 pub(crate) const LEVEL_CHAT_IDS: u32 = 6;
+
+/// From this level on, a replica can give a message to another, or up.
+pub(crate) const LEVEL_REASSIGN: u32 = 7;

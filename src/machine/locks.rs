@@ -25,7 +25,7 @@ impl Machine {
         }
         let queue =
             QueueKey { kind: QueueKind::Lock, prefix: prefix.clone(), name: key.to_owned() };
-        self.settle(&queue, effects);
+        self.reap(&queue, effects);
         if let Some(holder) = self.holder(&queue) {
             return Reply::Held(holder);
         }

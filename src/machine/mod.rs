@@ -14,10 +14,10 @@
 //! | `state`, `records`, `limits` | the machine, what it stores and shows, its bounds |
 //! | `apply` | one batch: lanes, machine time, one command after the other |
 //! | `sessions`, `processes`, `queues`, `locks` | who lives, who waits, who holds |
-//! | `homes` | channels that belong to whoever leads them |
+//! | `channel_owners` | channels that belong to whoever leads them |
 //! | `rows`, `commit`, `journal`, `outbox`, `tasks`, `keyed` | what is written, and under whose authority |
 //! | `dedupe`, `arrivals` | message ids seen, and in which order |
-//! | `endings` | the end of a session that holds much, in slices |
+//! | `session_reaper` | the end of a session that holds much, in slices |
 //! | `interruptions` | messages that were being handled when a process ended |
 //! | `rekey` | a chat's key that changes |
 //! | `views` | the reading side |
@@ -28,13 +28,12 @@
 
 pub(crate) mod apply;
 pub(crate) mod arrivals;
+pub(crate) mod channel_owners;
 pub(crate) mod command;
 pub(crate) mod commit;
 pub(crate) mod dedupe;
 pub(crate) mod digest;
 pub(crate) mod encoding;
-pub(crate) mod endings;
-pub(crate) mod homes;
 pub(crate) mod index;
 pub(crate) mod interruptions;
 pub(crate) mod invariants;
@@ -45,12 +44,14 @@ pub(crate) mod levels;
 pub(crate) mod limits;
 pub(crate) mod locks;
 pub(crate) mod outbox;
+pub(crate) mod packed_entry;
 pub(crate) mod processes;
 pub(crate) mod queues;
 pub(crate) mod records;
 pub(crate) mod rekey;
 pub(crate) mod reply;
 pub(crate) mod rows;
+pub(crate) mod session_reaper;
 pub(crate) mod sessions;
 pub(crate) mod state;
 pub(crate) mod stored;
@@ -65,6 +66,7 @@ pub use command::{
     Admit, Authority, Batch, ClientId, Command, Expect, IdempotencyKey, Op, Outgoing, QueueKey,
     QueueKind, RowKey, SessionKind, Table,
 };
+pub(crate) use levels::LEVEL_REASSIGN;
 pub use levels::{LEVEL, LEVEL_LOWEST};
 pub use records::{
     DeadLetter, JournalRecord, Limits, LoadError, OutboxEntry, Row, SessionView, TaskView,
@@ -72,4 +74,7 @@ pub use records::{
 };
 pub use reply::{Admission, BatchReply, Effect, EndReason, Grant, Holder, Limit, Refusal, Reply};
 pub use state::{Interruptions, Machine};
-pub use stored::{Change, Cut, Frozen, hash_of};
+/// The name it was released with.
+#[doc(hidden)]
+pub use stored::SavePoint as Cut;
+pub use stored::{Change, Frozen, SavePoint, hash_of};

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use super::command::{Outgoing, SessionKind};
 use super::commit::Acting;
 use super::index::send_digest;
+use super::packed_entry::PackedEntry;
 use super::records::OutboxEntry;
 use super::reply::{Effect, Reply};
 use super::state::Machine;
@@ -59,7 +60,7 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) {
         let OutboxEntry { unsent: deliver, keep, .. } = entry;
-        self.settle_outbox(name, effects);
+        self.reap_outbox(name, effects);
         if !self.index.send_ids.insert(send_digest(name, &entry.id)) {
             return;
         }
@@ -80,9 +81,9 @@ impl Machine {
         if was_idle && !deliver {
             outbox.sent = number;
         }
-        let entry = OutboxEntry { number, ..entry };
+        let entry = PackedEntry::new(&OutboxEntry { number, ..entry });
         let owner = outbox.owner;
-        self.tables.entries.insert(EntryKey { chat: chat_name.clone(), number }, Arc::new(entry));
+        self.tables.entries.insert(EntryKey { chat: chat_name.clone(), number }, entry);
         self.trim(&chat_name);
         effects.push(Effect::Replied { prefix: prefix.clone(), chat: name.chat.clone() });
         match (deliver, owner) {
@@ -98,7 +99,7 @@ impl Machine {
         }
     }
 
-    /// Who is to send: the leader of its home, else the replica that commits, else any.
+    /// Who is to send: its channel's owner, else the replica that commits, else any.
     fn sender(
         &self,
         acting: &Acting,
@@ -106,7 +107,7 @@ impl Machine {
         prefix: &Prefix,
         chat: &str,
     ) -> Option<Incarnation> {
-        if self.home(prefix_id, chat).is_some() {
+        if self.owning_lead(prefix_id, chat).is_some() {
             return self.pick_replica(prefix_id, chat);
         }
         let committer = acting.session.filter(|session| {
@@ -150,7 +151,7 @@ impl Machine {
     ) -> Reply {
         let Some(prefix_id) = self.acting(session, prefix) else { return Reply::SessionExpired };
         let name = ChatName { prefix: prefix_id, chat: chat.to_owned() };
-        self.settle_outbox(&name, effects);
+        self.reap_outbox(&name, effects);
         let Some(chat) = self.tables.outboxes.get_key(&name).cloned() else {
             return Reply::NotYours;
         };
@@ -162,12 +163,12 @@ impl Machine {
         while sent < last {
             let key = EntryKey { chat: chat.clone(), number: sent + 1 };
             let entry = self.tables.entries.get(&key).expect("unsent entries are listed");
-            if entry.unsent {
+            if entry.view().unsent {
                 if sent >= up_to {
                     break;
                 }
                 let entry = self.tables.entries.get_mut(&key).expect("it was there above");
-                Arc::make_mut(entry).unsent = false;
+                entry.mark_sent();
             }
             sent += 1;
         }
@@ -197,7 +198,7 @@ impl Machine {
         for number in first..listed {
             let key = EntryKey { chat: chat.clone(), number };
             let entry = self.tables.entries.remove(&key).expect("a listed entry exists");
-            self.tables.sent_ids.insert(key, send_digest(chat, &entry.id));
+            self.tables.sent_ids.insert(key, send_digest(chat, entry.view().id));
         }
         for number in known..remembered {
             let key = EntryKey { chat: chat.clone(), number };
@@ -228,6 +229,6 @@ impl Machine {
         let entries = numbers
             .take(limit)
             .filter_map(|number| self.tables.entries.get(&EntryKey { chat: chat.clone(), number }));
-        entries.map(|entry| OutboxEntry::clone(entry)).collect()
+        entries.map(PackedEntry::unpack).collect()
     }
 }

@@ -19,7 +19,7 @@ use super::command::{Authority, QueueKey, QueueKind};
 use super::limits::check_key;
 use super::reply::{Effect, EndReason, Grant, Holder, Limit, Refusal, Reply};
 use super::state::Machine;
-use super::tables::{Kept, Queue, Ticket, TicketKey};
+use super::tables::{KeptFence, Queue, Ticket, TicketKey};
 use crate::types::{Fence, Incarnation, Prefix, TicketId};
 
 /// Where a queue's tickets have no owner yet, this stands for one: never a session's number.
@@ -39,7 +39,7 @@ impl Machine {
         if let Err(limit) = check_key(&queue.name) {
             return Reply::Full(limit);
         }
-        self.settle(queue, effects);
+        self.reap(queue, effects);
         let ahead = self.line_len(queue);
         if if_free && ahead > 0 {
             return Reply::Held(self.holder(queue).unwrap_or(NOBODY));
@@ -114,7 +114,7 @@ impl Machine {
 
     /// Grants the head of a queue, if it has an owner and is not granted yet.
     pub(crate) fn grant_head(&mut self, queue: &Arc<QueueKey>, effects: &mut Vec<Effect>) {
-        let Some(key) = self.settled_head(queue, effects) else { return };
+        let Some(key) = self.reaped_head(queue, effects) else { return };
         let head = self.live_ticket(key);
         let (Some(session), None) = (head.owner, head.grant) else { return };
         let fence = self.fence_for(queue, session);
@@ -158,7 +158,7 @@ impl Machine {
         let queue = self.end_ticket(key, effects);
         // A queue that nobody remembers has no fence to go on with.
         if self.tables.queues.contains(&queue) {
-            self.tables.kept.insert(queue.clone(), Kept { fence: grant.fence, said });
+            self.tables.kept.insert(queue.clone(), KeptFence { fence: grant.fence, said });
         }
         self.grant_head(&queue, effects);
     }
@@ -275,7 +275,7 @@ impl Machine {
             return Reply::SessionExpired;
         };
         let key = TicketKey { prefix: prefix_id, ticket };
-        self.settle_queue_of(key, effects);
+        self.reap_queue_of(key, effects);
         match self.tables.tickets.get(&key) {
             None if self.was_allocated(prefix, ticket) => Reply::TicketGone,
             None => Reply::UnknownTicket,
@@ -304,7 +304,7 @@ impl Machine {
             return Reply::SessionExpired;
         };
         let prefix = prefix.prefix_id;
-        self.settle(queue, effects);
+        self.reap(queue, effects);
         // The granted one is the head, so the first is the one to end in either case.
         let line = self.tables.queues.get(queue).into_iter().flat_map(|queue| &queue.line);
         let mut keys = line.map(|ticket| TicketKey { prefix, ticket: *ticket });

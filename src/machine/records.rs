@@ -188,7 +188,7 @@ pub struct DeadLetter {
 }
 
 /// A scheduled task as it is read.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskView {
     /// Its id.
     pub id: String,
@@ -201,6 +201,7 @@ pub struct TaskView {
     /// How often the occurrence was claimed.
     pub attempt: u32,
     /// Its owner's data.
+    #[serde(with = "serde_bytes")]
     pub body: Vec<u8>,
 }
 

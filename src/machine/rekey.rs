@@ -11,7 +11,7 @@
 //!   attempt. The turn of the new key stays where it is still first in line.
 //! * Tickets without a journaled message end: whoever waits by one would act under the old key.
 //! * Nothing remembers who held the old key, so no replica's memory of it is fresh (guarantee C2).
-//! * What waits, and what is still to be sent, is whose the new key's is, where its channel has a home (from
+//! * What waits, and what is still to be sent, is whose the new key's is, where its channel has an owner (from
 //!   [`LEVEL_REKEY_HOME`] on; before, it stayed with whoever had it).
 //! * Where both keys have a row, nothing is done, or the new key's stays: the caller says which.
 
@@ -61,7 +61,7 @@ impl Machine {
         if way.of(to).is_some() || back.of(from).is_some() {
             return Reply::Stale;
         }
-        self.settle_move(prefix_id, &way, effects);
+        self.reap_for_move(prefix_id, &way, effects);
         let rows = self.rows_to_move(&way, users);
         let queues = self.queues_to_move(&way);
         if let Err(limit) = self.check_move(&rows, &queues) {
@@ -88,17 +88,17 @@ impl Machine {
     }
 
     /// What moves is nobody's who has ended, and neither is what it moves to.
-    fn settle_move(&mut self, prefix: PrefixId, way: &Move<'_>, effects: &mut Vec<Effect>) {
+    fn reap_for_move(&mut self, prefix: PrefixId, way: &Move<'_>, effects: &mut Vec<Effect>) {
         if !self.is_ending() {
             return;
         }
         for (queue, name) in self.queues_to_move(way) {
             let to = QueueKey { name, ..QueueKey::clone(&queue) };
-            self.settle(&queue, effects);
-            self.settle(&to, effects);
+            self.reap(&queue, effects);
+            self.reap(&to, effects);
         }
         for (chat, _) in self.outboxes_to_move(prefix, way) {
-            self.settle_outbox(&chat, effects);
+            self.reap_outbox(&chat, effects);
         }
     }
 
@@ -127,11 +127,11 @@ impl Machine {
         for table in [Table::Checkpoint, Table::Chat] {
             let key = |key: &str| RowKey { table, prefix: way.prefix.clone(), key: key.to_owned() };
             let first = Bound::Included(Arc::new(key(way.from)));
-            let found = self.tables.rows.range((first, Bound::Unbounded), usize::MAX, |_| true);
+            let found = self.tables.rows.range((first, Bound::Unbounded));
             let within = |row: &RowKey| {
                 row.table == table && row.prefix == *way.prefix && row.key.starts_with(way.from)
             };
-            let found = found.into_iter().map(|(row, _)| row).take_while(|row| within(row));
+            let found = found.map(|(row, _)| row).take_while(|row| within(row));
             moves.extend(
                 found.filter_map(|row| Some((RowKey::clone(row), key(&way.of(&row.key)?)))),
             );
@@ -242,7 +242,7 @@ impl Machine {
         }
         if self.level() >= LEVEL_REKEY_HOME {
             let line = self.line_of(queue);
-            self.bring_home(line, Vec::new(), effects);
+            self.assign_to_channel_owner(line, Vec::new(), effects);
         }
         self.grant_head(queue, effects);
     }
@@ -258,10 +258,11 @@ impl Machine {
     ) {
         let (entries, owner) = self.take_outbox(from);
         let to = ChatName { prefix: from.prefix, chat: name };
-        let unsent = |entry: &Arc<OutboxEntry>| entry.unsent;
+        let unsent = |entry: &OutboxEntry| entry.unsent;
         let waits = self.tables.outboxes.get(&to).is_some_and(|outbox| outbox.sent < outbox.last);
-        let at_home = self.level() >= LEVEL_REKEY_HOME && self.home(to.prefix, &to.chat).is_some();
-        let owner = if at_home { self.pick_replica(to.prefix, &to.chat) } else { owner };
+        let is_owned =
+            self.level() >= LEVEL_REKEY_HOME && self.owning_lead(to.prefix, &to.chat).is_some();
+        let owner = if is_owned { self.pick_replica(to.prefix, &to.chat) } else { owner };
         if entries.iter().any(unsent)
             && !waits
             && let Some(session) = owner
@@ -272,14 +273,14 @@ impl Machine {
         }
         let sender = owner.or_else(|| self.pick_replica(to.prefix, &to.chat));
         for entry in entries {
-            self.append(&to, prefix, OutboxEntry::clone(&entry), sender, effects);
+            self.append(&to, prefix, entry, sender, effects);
         }
     }
 
     fn move_dead(&mut self, prefix: PrefixId, way: &Move<'_>) {
         let key = |ticket| TicketKey { prefix, ticket: TicketId(ticket) };
-        let dead = self.tables.dead.range(key(0)..=key(u64::MAX), usize::MAX, |_| true);
-        let moved = dead.into_iter().filter_map(|(key, record)| {
+        let dead = self.tables.dead.range(key(0)..=key(u64::MAX));
+        let moved = dead.filter_map(|(key, record)| {
             let chat = way.of(&record.chat)?;
             Some((*key, JournalRecord { chat, ..JournalRecord::clone(record) }))
         });
@@ -294,7 +295,7 @@ impl Machine {
     fn take_outbox(
         &mut self,
         chat: &Arc<ChatName>,
-    ) -> (Vec<Arc<OutboxEntry>>, Option<crate::types::Incarnation>) {
+    ) -> (Vec<OutboxEntry>, Option<crate::types::Incarnation>) {
         let outbox = self.tables.outboxes.remove(chat).expect("the caller found it");
         match outbox.owner.and_then(|owner| self.index.holdings.get_mut(&owner)) {
             Some(holdings) => drop(holdings.outboxes.remove(chat)),
@@ -307,6 +308,7 @@ impl Machine {
                 self.tables.sent_ids.remove(&key).expect("a known id is stored")
             } else {
                 let entry = self.tables.entries.remove(&key).expect("a listed entry exists");
+                let entry = entry.unpack();
                 let digest = super::index::send_digest(chat, &entry.id);
                 entries.push(entry);
                 digest

@@ -83,10 +83,10 @@ impl Machine {
         let first = Arc::new(first.clone());
         let start =
             if after { Bound::Excluded(first.clone()) } else { Bound::Included(first.clone()) };
-        let live = |row: &StoredRow| !self.has_ended(row.expires_ms);
-        let found = self.tables.rows.range((start, Bound::Unbounded), limit, live);
+        let found = self.tables.rows.range((start, Bound::Unbounded));
         let same = |key: &RowKey| key.table == first.table && key.prefix == first.prefix;
-        let rows = found.into_iter().take_while(|(key, _)| same(key));
+        let rows = found.take_while(|(key, _)| same(key));
+        let rows = rows.filter(|(_, row)| !self.has_ended(row.expires_ms)).take(limit);
         rows.map(|(key, row)| (RowKey::clone(key), view(row))).collect()
     }
 }

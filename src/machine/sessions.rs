@@ -216,7 +216,7 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) -> Arc<QueueKey> {
         match self.tables.journal.contains(&key) {
-            true => self.rehome(key, effects),
+            true => self.assign_to_any_replica(key, effects),
             false => self.end_ticket(key, effects),
         }
     }
@@ -263,7 +263,11 @@ impl Machine {
     }
 
     /// Gives a dead session's durable ticket to a live replica, or to nobody for now.
-    fn rehome(&mut self, key: TicketKey, effects: &mut Vec<Effect>) -> Arc<QueueKey> {
+    fn assign_to_any_replica(
+        &mut self,
+        key: TicketKey,
+        effects: &mut Vec<Effect>,
+    ) -> Arc<QueueKey> {
         self.ungrant(key);
         let queue = self.live_ticket(key).queue.clone();
         let owner = self.pick_replica(key.prefix, &queue.name);
@@ -271,15 +275,16 @@ impl Machine {
         queue
     }
 
-    /// The first replica of a prefix to open takes what nobody has, unless it has a home: the leader
+    /// The first replica of a prefix to open takes what nobody has, unless its channel has an owner: the leader
     /// will.
     fn adopt_orphans(&mut self, session: Incarnation, effects: &mut Vec<Effect>) {
         let Some(prefix) = self.tables.sessions.get(&session).map(|own| own.prefix_id) else {
             return;
         };
         let chat = |key: &TicketKey| &self.live_ticket(*key).queue.name;
-        let of_prefix =
-            |key: &&TicketKey| key.prefix == prefix && self.home(prefix, chat(key)).is_none();
+        let of_prefix = |key: &&TicketKey| {
+            key.prefix == prefix && self.owning_lead(prefix, chat(key)).is_none()
+        };
         let orphans: Vec<_> = self.index.orphans.iter().filter(of_prefix).copied().collect();
         for key in &orphans {
             self.index.orphans.remove(key);
@@ -290,7 +295,7 @@ impl Machine {
             self.grant_head(&queue, effects);
         }
         let of_prefix = |chat: &&Arc<ChatName>| {
-            chat.prefix == prefix && self.home(prefix, &chat.chat).is_none()
+            chat.prefix == prefix && self.owning_lead(prefix, &chat.chat).is_none()
         };
         let chats = self.index.orphan_outboxes.iter().filter(of_prefix);
         for chat in chats.cloned().collect::<Vec<_>>() {
@@ -299,10 +304,10 @@ impl Machine {
         }
     }
 
-    /// A live replica for a chat: the leader of its home, else always the same one while the same ones live, so that what one
+    /// A live replica for a chat: its channel's owner, else always the same one while the same ones live, so that what one
     /// chat left behind stays together, and chats spread evenly.
     pub(crate) fn pick_replica(&self, prefix: PrefixId, chat: &str) -> Option<Incarnation> {
-        if let Some(lead) = self.home(prefix, chat) {
+        if let Some(lead) = self.owning_lead(prefix, chat) {
             return self.leader_of(lead);
         }
         let replicas = self.index.replicas.get(&prefix)?;

@@ -1,12 +1,14 @@
 //! The machine, its bounds, and the shapes in which its state is read.
 
+use serde::{Deserialize, Serialize};
+
 use super::index::{Index, Progress};
 use super::records::Limits;
 use super::reply::Reply;
 use super::tables::{Meta, Tables};
 
 /// What the ends of processes did to a journaled message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interruptions {
     /// Processes that ended while it was handled.
     pub times: u32,

@@ -1,8 +1,8 @@
-//! The stored form: records, the snapshot stream, cuts.
+//! The stored form: records, the snapshot stream, save points.
 //!
 //! One encoding for both uses. A record is (tag byte + bincode of the key, bincode of the value). A
-//! snapshot is all records in order between a header and a checksum; a cut is the records that
-//! changed. So the records of all cuts laid over each other are a snapshot (a test holds that).
+//! snapshot is all records in order between a header and a checksum; a save point is the records that
+//! changed. So the records of all save points laid over each other are a snapshot (a test holds that).
 //!
 //! ```text
 //! "BOTMESHS"  version u16  count u64  { key_len u32  value_len u32  key  value } × count  crc32c u32
@@ -17,7 +17,7 @@ use super::index::{Index, Progress};
 use super::levels::LEVEL;
 use super::records::{Limits, LoadError};
 use super::state::Machine;
-use super::tables::{CutTables, FrozenTables, Meta, Tables};
+use super::tables::{FrozenTables, Meta, SavePointTables, Tables};
 
 const MAGIC: &[u8; 8] = b"BOTMESHS";
 const VERSION: u16 = 1;
@@ -30,10 +30,10 @@ pub struct Frozen {
     tables: FrozenTables,
 }
 
-/// What changed since the last cut, held still.
+/// What changed since the last save point, held still.
 #[derive(Debug)]
-pub struct Cut {
-    tables: CutTables,
+pub struct SavePoint {
+    tables: SavePointTables,
 }
 
 /// One changed record: its key, and its new value or `None` where it was deleted.
@@ -45,12 +45,18 @@ impl Machine {
         Frozen { tables: self.tables.freeze() }
     }
 
-    /// Takes what changed since the last cut (or since loading). Cheap; encode off the runtime.
-    pub fn cut(&mut self) -> Cut {
-        Cut { tables: self.tables.cut() }
+    /// Takes what changed since the last save point (or since loading). Cheap; encode off the runtime.
+    pub fn save_point(&mut self) -> SavePoint {
+        SavePoint { tables: self.tables.save_point() }
     }
 
-    /// The state that the records of earlier cuts make together.
+    /// The name it was released with.
+    #[doc(hidden)]
+    pub fn cut(&mut self) -> SavePoint {
+        self.save_point()
+    }
+
+    /// The state that the records of earlier save points make together.
     pub fn from_records<I>(records: I) -> Result<Self, LoadError>
     where
         I: IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
@@ -164,26 +170,20 @@ impl Frozen {
 
     /// Hash of the logical state: equal states on all nodes have equal hashes.
     pub fn hash(&self) -> u64 {
-        hash_of(self.tables.records_unordered())
+        self.tables.hash()
     }
 }
 
 /// The hash of the state that these records are of, in whatever order they come.
 pub fn hash_of(records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> u64 {
-    // A sum does not depend on the order of its terms, so nothing needs sorting.
-    records.fold(0, |sum: u64, (key, value)| {
-        let record = digest::of_parts(&[&key, &value]);
-        let (low, high) = record.split_at(8);
-        let word = |half: &[u8]| half.iter().fold(0, |word: u64, b| word << 8 | u64::from(*b));
-        sum.wrapping_add(word(low) ^ word(high))
-    })
+    records.map(|(key, value)| digest::of_record(&key, &value)).fold(0, u64::wrapping_add)
 }
 
 fn length(bytes: &[u8]) -> u32 {
     u32::try_from(bytes.len()).expect("a record is bounded far below 4 GiB by its commands")
 }
 
-impl Cut {
+impl SavePoint {
     /// The changed records: key, and the new value or `None` where deleted.
     pub fn records(&self) -> Box<dyn Iterator<Item = Change> + '_> {
         self.tables.records()

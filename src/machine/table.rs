@@ -1,15 +1,15 @@
 //! The maps the state is made of.
 //!
-//! Problem: a snapshot and a periodic cut each need the whole state as of one log entry, while the
+//! Problem: a snapshot and a periodic save point each need the whole state as of one log entry, while the
 //! next entries are being applied; copying a million chats under the apply stalls every writer for
 //! hundreds of milliseconds.
 //!
 //! Idea: a table is a fixed number of shards, each an `Arc` of a map, and the shards stand in groups,
 //! each an `Arc` of its shards. Holding a table still clones the groups' `Arc`s; a later write copies
 //! the list of its group and the one shard it touches, once. Both are small at a million chats: one
-//! entry of the log may touch hundreds of shards right after a cut, and the next waits for all those
-//! copies. Beside each group stand the keys touched since the last cut, each with whether it existed at
-//! that cut, so a key that came and went in between leaves no record.
+//! entry of the log may touch hundreds of shards right after a save point, and the next waits for all those
+//! copies. Beside each group stand the keys touched since the last save point, each with whether it existed at
+//! that save point, so a key that came and went in between leaves no record.
 //!
 //! A shard is a [`HashMap`], except where a table must be walked in order ([`Shelf`]): with keys
 //! that are strings behind pointers, each step of a sorted search is a miss of the cache, and
@@ -19,17 +19,19 @@
 //! everything that leaves a table (records, hashes) is in key order or independent of order.
 
 use std::borrow::Borrow;
+use std::cmp::Reverse;
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BinaryHeap, HashMap};
 use std::hash::{BuildHasher, Hash};
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use foldhash::fast::RandomState;
 use serde::Serialize;
 
-use super::encoding::encode;
+use super::digest;
+use super::encoding::{encode, encode_onto};
 
 /// A map by hash. Chats are named by strangers, so the hash is seeded in every process anew: nobody
 /// can choose names that collide, and an order that mattered after all would differ between nodes,
@@ -126,7 +128,15 @@ impl<K: Eq + Hash + Clone, V: Clone> Shelf<K, V> for Hashed<K, V> {
 }
 
 /// The shards of one group.
-type Shards<S> = Arc<[Arc<S>]>;
+type Shards<S> = Arc<[Arc<Shard<S>>]>;
+
+#[derive(Debug, Clone, Default)]
+struct Shard<S> {
+    map: S,
+    /// The hash of its records, until it changes. The state is hashed every few seconds, which so costs what has
+    /// changed and not all there is.
+    hash: OnceLock<u64>,
+}
 
 /// Where a key lives.
 #[derive(Debug, Clone)]
@@ -150,20 +160,20 @@ impl Places {
     }
 }
 
-/// A sharded, copy-on-write map that knows what changed since its last cut.
+/// A sharded, copy-on-write map that knows what changed since its last save point.
 #[derive(Debug, Clone)]
 pub(crate) struct Table<K, V, S = Hashed<K, V>> {
     groups: Vec<Group<K, V, S>>,
     places: Places,
     len: u64,
-    /// Whether anything was touched since the last cut; spares a look at every group.
+    /// Whether anything was touched since the last save point; spares a look at every group.
     touched: bool,
 }
 
 #[derive(Debug, Clone)]
 struct Group<K, V, S> {
     live: Shards<S>,
-    /// Keys touched since the last cut → whether the last cut had them.
+    /// Keys touched since the last save point → whether the last save point had them.
     touched: Hashed<K, bool>,
     value: PhantomData<V>,
 }
@@ -176,16 +186,16 @@ pub(crate) struct FrozenTable<K, V, S = Hashed<K, V>> {
     entry: PhantomData<(K, V)>,
 }
 
-/// What changed in a table between two cuts, held still.
+/// What changed in a table between two save points, held still.
 #[derive(Debug)]
-pub(crate) struct CutTable<K, V, S = Hashed<K, V>> {
-    groups: Vec<CutGroup<K, S>>,
+pub(crate) struct SavePointTable<K, V, S = Hashed<K, V>> {
+    groups: Vec<SavePointGroup<K, S>>,
     places: Places,
     value: PhantomData<V>,
 }
 
 #[derive(Debug)]
-struct CutGroup<K, S> {
+struct SavePointGroup<K, S> {
     live: Shards<S>,
     touched: Hashed<K, bool>,
 }
@@ -218,7 +228,7 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
         Q: Ord + Hash + ?Sized,
     {
         let (group, shard) = self.places.of(key);
-        self.groups[group].live[shard].find(key)
+        self.groups[group].live[shard].map.find(key)
     }
 
     pub(crate) fn get<Q>(&self, key: &Q) -> Option<&V>
@@ -254,7 +264,7 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
     {
         let (group, shard) = self.places.of(key);
         let group = &mut self.groups[group];
-        let (owned, _) = group.live[shard].find(key)?;
+        let (owned, _) = group.live[shard].map.find(key)?;
         if !group.touched.contains_key(key) {
             group.touched.insert(owned.clone(), true);
             self.touched = true;
@@ -266,12 +276,20 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
         let (group, shard) = self.places.of(&key);
         let group = &mut self.groups[group];
         if !group.touched.contains_key(&key) {
-            group.touched.insert(key.clone(), group.live[shard].find(&key).is_some());
+            group.touched.insert(key.clone(), group.live[shard].map.find(&key).is_some());
             self.touched = true;
         }
         let old = group.shard_mut(shard).put(key, value);
         self.len += u64::from(old.is_none());
         old
+    }
+
+    /// Takes a record that is on disk already; whether its key is new.
+    pub(crate) fn load(&mut self, key: K, value: V) -> bool {
+        let (group, shard) = self.places.of(&key);
+        let is_new = self.groups[group].shard_mut(shard).put(key, value).is_none();
+        self.len += u64::from(is_new);
+        is_new
     }
 
     pub(crate) fn remove<Q>(&mut self, key: &Q) -> Option<V>
@@ -282,11 +300,11 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
         let (group, shard) = self.places.of(key);
         let group = &mut self.groups[group];
         // Looked up first, so that removing what is absent copies no shard.
-        group.live[shard].find(key)?;
+        group.live[shard].map.find(key)?;
         let (key, old) = group.shard_mut(shard).take(key)?;
         match group.touched.entry(key) {
             Entry::Vacant(untouched) => drop(untouched.insert(true)),
-            // Came and went since the last cut: to that cut it is as if it never was.
+            // Came and went since the last save point: to that save point it is as if it never was.
             Entry::Occupied(came) if !came.get() => drop(came.remove()),
             Entry::Occupied(_) => {}
         }
@@ -301,7 +319,7 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
     }
 
     fn shards(&self) -> impl Iterator<Item = &S> {
-        self.groups.iter().flat_map(|group| group.live.iter()).map(|shard| &**shard)
+        self.groups.iter().flat_map(|group| group.live.iter()).map(|shard| &shard.map)
     }
 
     /// Holds the table still.
@@ -310,16 +328,16 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
         FrozenTable { groups, len: self.len, entry: PhantomData }
     }
 
-    /// What changed since the last cut; the next one starts here.
-    pub(crate) fn cut(&mut self) -> CutTable<K, V, S> {
+    /// What changed since the last save point; the next one starts here.
+    pub(crate) fn save_point(&mut self) -> SavePointTable<K, V, S> {
         let mut groups = Vec::new();
         if std::mem::take(&mut self.touched) {
             for group in self.groups.iter_mut().filter(|group| !group.touched.is_empty()) {
                 let touched = std::mem::take(&mut group.touched);
-                groups.push(CutGroup { live: group.live.clone(), touched });
+                groups.push(SavePointGroup { live: group.live.clone(), touched });
             }
         }
-        CutTable { groups, places: self.places.clone(), value: PhantomData }
+        SavePointTable { groups, places: self.places.clone(), value: PhantomData }
     }
 
     /// Forgets what changed: the state as it stands is on disk.
@@ -334,27 +352,28 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
 impl<K, V, S: Clone> Group<K, V, S> {
     /// A shard to change; copied first where somebody holds it still.
     fn shard_mut(&mut self, shard: usize) -> &mut S {
-        Arc::make_mut(&mut Arc::make_mut(&mut self.live)[shard])
+        let shard = Arc::make_mut(&mut Arc::make_mut(&mut self.live)[shard]);
+        shard.hash.take();
+        &mut shard.map
     }
 }
 
 impl<K: Ord + Hash + Clone, V: Clone> Table<K, V, BTreeMap<K, V>> {
-    /// Up to `limit` entries of a range in key order, those that `wanted` lets pass.
-    pub(crate) fn range(
-        &self,
-        range: impl RangeBounds<K> + Clone,
-        limit: usize,
-        wanted: impl Fn(&V) -> bool,
-    ) -> Vec<(&K, &V)> {
-        // Each shard's first `limit` hold the table's first `limit`.
-        let mut found = Vec::new();
-        for shard in self.shards() {
-            let entries = shard.range(range.clone()).filter(|(_, value)| wanted(value));
-            found.extend(entries.take(limit));
-        }
-        found.sort_unstable_by_key(|(key, _)| *key);
-        found.truncate(limit);
-        found
+    /// The entries of a range in key order. The shards are merged as far as somebody reads, so a few rows cost a
+    /// look into each shard however many follow them.
+    pub(crate) fn range(&self, range: impl RangeBounds<K>) -> impl Iterator<Item = (&K, &V)> {
+        let bounds = (range.start_bound(), range.end_bound());
+        let mut shards: Vec<_> =
+            self.shards().map(|shard| shard.range::<K, _>(bounds).peekable()).collect();
+        let firsts = shards.iter_mut().enumerate();
+        let mut next: BinaryHeap<Reverse<(&K, usize)>> =
+            firsts.filter_map(|(at, shard)| Some(Reverse((shard.peek()?.0, at)))).collect();
+        std::iter::from_fn(move || {
+            let Reverse((_, at)) = next.pop()?;
+            let entry = shards[at].next();
+            next.extend(shards[at].peek().map(|(key, _)| Reverse((*key, at))));
+            entry
+        })
     }
 }
 
@@ -364,7 +383,7 @@ impl<K: Ord + Serialize, V: Serialize, S: Shelf<K, V>> FrozenTable<K, V, S> {
     }
 
     fn entries(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.groups.iter().flat_map(|group| group.iter()).flat_map(|shard| shard.all())
+        self.groups.iter().flat_map(|group| group.iter()).flat_map(|shard| shard.map.all())
     }
 
     /// Its records in key order.
@@ -374,37 +393,41 @@ impl<K: Ord + Serialize, V: Serialize, S: Shelf<K, V>> FrozenTable<K, V, S> {
         entries.into_iter().map(move |(key, value)| (record_key(tag, key), encode(value)))
     }
 
-    /// Its records in no order that means anything.
-    pub(crate) fn records_unordered(
-        &self,
-        tag: u8,
-    ) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> + '_ {
-        self.entries().map(move |(key, value)| (record_key(tag, key), encode(value)))
+    /// The hash of its records.
+    pub(crate) fn hash(&self, tag: u8) -> u64 {
+        let of_record =
+            |(key, value): (&K, &V)| digest::of_record(&record_key(tag, key), &encode(value));
+        let of_map = |map: &S| map.all().map(of_record).fold(0, u64::wrapping_add);
+        let shards = self.groups.iter().flat_map(|group| group.iter());
+        shards
+            .map(|shard| *shard.hash.get_or_init(|| of_map(&shard.map)))
+            .fold(0, u64::wrapping_add)
     }
 }
 
-impl<K: Ord + Hash + Serialize, V: Serialize, S: Shelf<K, V>> CutTable<K, V, S> {
-    /// The value that a group had at the cut.
-    fn value<'a>(&self, group: &'a CutGroup<K, S>, key: &K) -> Option<&'a V>
+impl<K: Ord + Hash + Serialize, V: Serialize, S: Shelf<K, V>> SavePointTable<K, V, S> {
+    /// The value that a group had at the save point.
+    fn value<'a>(&self, group: &'a SavePointGroup<K, S>, key: &K) -> Option<&'a V>
     where
         K: 'a,
     {
         let (_, shard) = self.places.of(key);
-        group.live[shard].find(key).map(|(_, value)| value)
+        group.live[shard].map.find(key).map(|(_, value)| value)
     }
 
-    /// Records that changed, within a group in key order.
+    /// Records that changed, in key order: so the database reads and writes each of its pages once.
     pub(crate) fn records(&self, tag: u8) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> + '_ {
-        self.groups.iter().flat_map(move |group| {
-            let mut touched: Vec<(&K, bool)> =
-                group.touched.iter().map(|(key, existed)| (key, *existed)).collect();
-            touched.sort_unstable_by_key(|(key, _)| *key);
-            touched.into_iter().filter_map(move |(key, existed)| match self.value(group, key) {
-                Some(value) => Some((record_key(tag, key), Some(encode(value)))),
-                None if existed => Some((record_key(tag, key), None)),
-                None => None,
-            })
-        })
+        let mut changed: Vec<(&K, Option<&V>)> = Vec::new();
+        for group in &self.groups {
+            for (key, existed) in &group.touched {
+                let value = self.value(group, key);
+                if *existed || value.is_some() {
+                    changed.push((key, value));
+                }
+            }
+        }
+        changed.sort_unstable_by_key(|(key, _)| *key);
+        changed.into_iter().map(move |(key, value)| (record_key(tag, key), value.map(encode)))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -416,14 +439,45 @@ impl<K: Ord + Hash + Serialize, V: Serialize, S: Shelf<K, V>> CutTable<K, V, S> 
 }
 
 fn record_key<K: Serialize>(tag: u8, key: &K) -> Vec<u8> {
-    let mut bytes = vec![tag];
-    bytes.extend(encode(key));
+    let mut bytes = Vec::with_capacity(48);
+    bytes.push(tag);
+    encode_onto(key, &mut bytes);
     bytes
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_hash_reads_the_shards_that_changed_and_is_that_of_all_records() {
+        let mut table: Table<u32, u32> = Table::new(16);
+        (0..1_000).for_each(|key| assert!(table.load(key, 0)));
+        let changes: [fn(&mut Table<u32, u32>); 3] = [
+            |table| assert_eq!(table.insert(7, 1), Some(0)),
+            |table| *table.get_mut(&8).unwrap() = 2,
+            |table| assert_eq!(table.remove(&9), Some(0)),
+        ];
+        for change in changes {
+            let before = table.freeze().hash(1);
+            change(&mut table);
+            let held = table.freeze();
+            let shards = held.groups.iter().flat_map(|group| group.iter());
+            assert_eq!(shards.filter(|shard| shard.hash.get().is_none()).count(), 1);
+            let terms = held.records(1).map(|(key, value)| digest::of_record(&key, &value));
+            assert_eq!(held.hash(1), terms.fold(0, u64::wrapping_add));
+            assert_ne!(held.hash(1), before);
+        }
+    }
+
+    #[test]
+    fn a_range_is_in_order_across_shards() {
+        let mut table: Table<u32, u32, BTreeMap<_, _>> = Table::new(16);
+        (0..1_000).for_each(|key| assert!(table.load(key, key + 1)));
+        let found = table.range(100..900).map(|(key, value)| (*key, *value));
+        assert!(found.eq((100..900).map(|key| (key, key + 1))));
+        assert_eq!(table.range(1_000..).next(), None);
+    }
 
     #[test]
     fn a_write_copies_one_shard_of_what_is_held_still() {

@@ -5,7 +5,6 @@
 //! Tags name tables on disk: they are never reused and never change.
 
 use std::collections::BTreeMap;
-use std::hash::Hash;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -13,9 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::command::{IdempotencyKey, QueueKey, RowKey, SessionKind};
 use super::digest::Digest;
 use super::encoding::decode;
-use super::records::{JournalRecord, Limits, LoadError, OutboxEntry};
+use super::packed_entry::PackedEntry;
+use super::records::{JournalRecord, Limits, LoadError};
 use super::reply::{EndReason, Grant, Reply};
-use super::table::{CutTable, FrozenTable, Hashed, Shelf, Table};
+use super::table::{FrozenTable, Hashed, SavePointTable, Table};
 use crate::types::{Fence, Incarnation, NodeId, Prefix, ProcessToken, Revision, TicketId};
 
 /// The counters and settings: one record.
@@ -106,7 +106,7 @@ pub(crate) struct Queue {
 
 /// A fence that goes on with the next ticket of the session that was granted last (guarantee B10).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Kept {
+pub(crate) struct KeptFence {
     pub(crate) fence: Fence,
     /// How much was said under it in the turns that ended.
     pub(crate) said: u64,
@@ -139,7 +139,7 @@ pub(crate) struct StoredRow {
 
 /// A message id seen.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Seen {
+pub(crate) struct SeenMessage {
     /// Hash of the body it came with.
     pub(crate) body: u64,
     pub(crate) seen_ms: u64,
@@ -215,12 +215,12 @@ pub(crate) struct KeyedReply {
 
 /// Defines the tables once, and from that all that must not forget one of them.
 macro_rules! tables {
-    ($($(#[$doc:meta])* $tag:literal $name:ident: $key:ty => $value:ty, $shelf:ident, $shards:expr;)*) => {
+    ($($(#[$doc:meta])* $tag:literal $name:ident: $key:ty => $value:ty, $shelf:ident, $shards:expr $(, $share:ident)?;)*) => {
         /// Every replicated table.
         #[derive(Debug, Clone)]
         pub(crate) struct Tables {
             pub(crate) meta: Meta,
-            /// The counters as the last cut wrote them.
+            /// The counters as the last save point wrote them.
             meta_cut: Option<Meta>,
             $($(#[$doc])* pub(crate) $name: Table<$key, $value, $shelf<$key, $value>>,)*
         }
@@ -234,9 +234,9 @@ macro_rules! tables {
 
         /// The changes of every table held still.
         #[derive(Debug)]
-        pub(crate) struct CutTables {
+        pub(crate) struct SavePointTables {
             meta: Option<Meta>,
-            $($name: CutTable<$key, $value, $shelf<$key, $value>>,)*
+            $($name: SavePointTable<$key, $value, $shelf<$key, $value>>,)*
         }
 
         impl Tables {
@@ -252,10 +252,10 @@ macro_rules! tables {
                 FrozenTables { meta: self.meta, $($name: self.$name.freeze(),)* }
             }
 
-            pub(crate) fn cut(&mut self) -> CutTables {
+            pub(crate) fn save_point(&mut self) -> SavePointTables {
                 let meta = (self.meta_cut != Some(self.meta)).then_some(self.meta);
                 self.meta_cut = Some(self.meta);
-                CutTables { meta, $($name: self.$name.cut(),)* }
+                SavePointTables { meta, $($name: self.$name.save_point(),)* }
             }
 
             /// Forgets what changed: this very state is on disk.
@@ -272,7 +272,13 @@ macro_rules! tables {
             ) -> Result<Option<Meta>, LoadError> {
                 match key {
                     [META_TAG] => return decode(value).map(Some),
-                    $([$tag, key @ ..] => load_into(&mut self.$name, key, value)?,)*
+                    $([$tag, key @ ..] => {
+                        let key = decode(key)?;
+                        $(let key = self.$share(key);)?
+                        if !self.$name.load(key, decode(value)?) {
+                            return Err(LoadError::Corrupt("a record comes twice".into()));
+                        }
+                    })*
                     [tag, ..] => {
                         let why = format!("it has records of a table {tag}");
                         return Err(LoadError::Newer(why));
@@ -296,23 +302,20 @@ macro_rules! tables {
                 Box::new(all)
             }
 
-            /// All records in no order that means anything.
-            pub(crate) fn records_unordered(
-                &self,
-            ) -> Box<dyn Iterator<Item = (Vec<u8>, Vec<u8>)> + '_> {
-                let all = std::iter::once((vec![META_TAG], super::encoding::encode(&self.meta)));
-                $(let all = all.chain(self.$name.records_unordered($tag));)*
-                Box::new(all)
+            /// The hash of all records.
+            pub(crate) fn hash(&self) -> u64 {
+                let meta = super::encoding::encode(&self.meta);
+                super::digest::of_record(&[META_TAG], &meta) $(.wrapping_add(self.$name.hash($tag)))*
             }
         }
 
-        impl CutTables {
+        impl SavePointTables {
             pub(crate) fn records(
                 &self,
             ) -> Box<dyn Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> + '_> {
                 let meta = self.meta.iter();
                 let all = meta.map(|meta| (vec![META_TAG], Some(super::encoding::encode(meta))));
-                $(let all = all.chain(self.$name.records($tag));)*
+                $(let all = all.chain(Late::new(move || self.$name.records($tag)));)*
                 Box::new(all)
             }
 
@@ -354,13 +357,13 @@ tables! {
     /// Messages that are not acknowledged.
     9 journal: TicketKey => Arc<JournalRecord>, Hashed, MANY;
     /// Message ids seen, by digest.
-    10 seen: Digest => Seen, Hashed, MANY;
+    10 seen: Digest => SeenMessage, Hashed, MANY;
     /// Outboxes.
     11 outboxes: Arc<ChatName> => Outbox, Hashed, MANY;
     /// Listed entries of outboxes.
-    12 entries: EntryKey => Arc<OutboxEntry>, Hashed, MANY;
+    12 entries: EntryKey => PackedEntry, Hashed, MANY, share_chat;
     /// Ids of entries that are no longer listed, by digest.
-    13 sent_ids: EntryKey => Digest, Hashed, MANY;
+    13 sent_ids: EntryKey => Digest, Hashed, MANY, share_chat;
     /// Messages given up.
     14 dead: TicketKey => Arc<JournalRecord>, BTreeMap, 1;
     /// Scheduled tasks.
@@ -372,13 +375,13 @@ tables! {
     /// Processes that are certainly dead, by the order in which that became known.
     18 dead_processes: u64 => ProcessToken, Hashed, 1;
     /// Fences that go on, by the queue of the turn.
-    19 kept: Arc<QueueKey> => Kept, Hashed, MANY;
+    19 kept: Arc<QueueKey> => KeptFence, Hashed, MANY;
     /// The leads that channels belong to.
-    21 homes: (PrefixId, String) => Arc<QueueKey>, Hashed, 1;
+    21 channel_owners: (PrefixId, String) => Arc<QueueKey>, Hashed, 1;
     /// The agreed level; one record, once it is above the lowest.
     22 levels: () => u32, BTreeMap, 1;
     /// Sessions that have ended and still leave something.
-    23 endings: Incarnation => EndReason, BTreeMap, 1;
+    23 ending_sessions: Incarnation => EndReason, BTreeMap, 1;
     /// Messages that were interrupted by the end of a process.
     24 interrupted: TicketKey => Interrupted, Hashed, FEW;
 }
@@ -388,17 +391,12 @@ impl Tables {
     pub(crate) fn level(&self) -> u32 {
         self.levels.get(&()).copied().unwrap_or(super::levels::LEVEL_LOWEST)
     }
-}
 
-fn load_into<K, V, S>(table: &mut Table<K, V, S>, key: &[u8], value: &[u8]) -> Result<(), LoadError>
-where
-    K: Ord + Hash + Clone + serde::de::DeserializeOwned,
-    V: Clone + serde::de::DeserializeOwned,
-    S: Shelf<K, V>,
-{
-    match table.insert(decode(key)?, decode(value)?) {
-        None => Ok(()),
-        Some(_) => Err(LoadError::Corrupt("a record comes twice".into())),
+    /// A key that was just read, with its outbox's own name instead of a copy. Outboxes are read before their
+    /// entries.
+    fn share_chat(&self, key: EntryKey) -> EntryKey {
+        let chat = self.outboxes.get_key(&key.chat).cloned().unwrap_or(key.chat);
+        EntryKey { chat, number: key.number }
     }
 }
 

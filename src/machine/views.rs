@@ -1,7 +1,9 @@
 //! The reading side: what a node shows of its own state. Nothing here changes anything.
 
-use super::command::QueueKey;
-use super::index::Holdings;
+use std::collections::HashMap;
+
+use super::command::{QueueKey, QueueKind};
+use super::index::{Holdings, turn_of};
 use super::records::{DeadLetter, JournalRecord, SessionView, TaskView, TicketState};
 use super::reply::{Grant, Holder};
 use super::state::Machine;
@@ -101,6 +103,39 @@ impl Machine {
         (self.index.turns_held, self.index.turn_tickets - self.index.turns_held)
     }
 
+    /// The chats with the longest lines, longest first: (chat, holder, waiting).
+    pub fn busiest_turns(
+        &self,
+        prefix: &Prefix,
+        most: usize,
+    ) -> Vec<(String, Option<Incarnation>, u64)> {
+        let Some(prefix_id) = self.prefix_id(prefix) else { return Vec::new() };
+        let mut lines: HashMap<&QueueKey, u64> = HashMap::new();
+        for (key, ticket) in self.tables.tickets.iter() {
+            if key.prefix == prefix_id && ticket.queue.kind == QueueKind::Turn {
+                *lines.entry(&ticket.queue).or_default() += 1;
+            }
+        }
+        let mut lines: Vec<(u64, &str)> =
+            lines.into_iter().map(|(queue, tickets)| (tickets, queue.name.as_str())).collect();
+        // Of those that are as long, by name, so that they keep their places.
+        lines.sort_unstable_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(b.1)));
+        let line = |(_, chat): (u64, &str)| {
+            let (holder, waiting) = self.turn_line(prefix, chat);
+            (chat.to_owned(), holder, waiting)
+        };
+        lines.into_iter().take(most).map(line).collect()
+    }
+
+    /// Who holds a chat's turn, and how many wait for it.
+    pub fn turn_line(&self, prefix: &Prefix, chat: &str) -> (Option<Incarnation>, u64) {
+        let queue = turn_of(prefix, chat);
+        let Some(head) = self.head(&queue) else { return (None, 0) };
+        let head = self.live_ticket(head);
+        let held = head.grant.is_some();
+        (head.owner.filter(|_| held), self.line_len(&queue) - u64::from(held))
+    }
+
     /// Tickets a session owns: (ticket, queue, grant).
     pub fn tickets_of(&self, session: Incarnation) -> Vec<(TicketId, QueueKey, Option<Grant>)> {
         let held = self.index.holdings.get(&session).filter(|_| !self.left_something(session));
@@ -143,9 +178,8 @@ impl Machine {
     pub fn dead_letters(&self, prefix: &Prefix) -> Vec<DeadLetter> {
         let Some(prefix) = self.prefix_id(prefix) else { return Vec::new() };
         let of = |ticket| TicketKey { prefix, ticket: TicketId(ticket) };
-        let found = self.tables.dead.range(of(0)..=of(u64::MAX), usize::MAX, |_| true);
-        let letters = found.into_iter();
-        letters
+        let found = self.tables.dead.range(of(0)..=of(u64::MAX));
+        found
             .map(|(key, record)| DeadLetter {
                 ticket: key.ticket,
                 record: JournalRecord::clone(record),

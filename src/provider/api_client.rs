@@ -5,22 +5,29 @@
 //! the other never. Errors hold no address: some providers put the token there. Redirects are not
 //! followed: a success counts only where the API itself gave it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::header::{CONTENT_TYPE, HeaderMap, LOCATION};
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, LOCATION, USER_AGENT};
+use hyper::http::request;
 use hyper::{Method, Request, Uri};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
+use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 
-use super::SendError;
+use super::form::Payload;
+use super::reach::Names;
+use super::{FileError, SendError};
 
 /// The longest answer read.
 const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The longest that loading a file may take.
+const LOAD_MAX: Duration = Duration::from_secs(120);
 /// The longest a connection may take.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// The longest wait that another side's `Retry-After` is believed.
@@ -29,12 +36,12 @@ const RETRY_MAX: Duration = Duration::from_secs(3_600);
 /// A client. Cheap to clone; clones share their connections.
 #[derive(Clone, Debug)]
 pub(crate) struct ApiClient {
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    client: Client<HttpsConnector<HttpConnector<Names>>, Full<Bytes>>,
 }
 
 /// What came back.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct ApiResponse {
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
@@ -96,7 +103,7 @@ impl From<Foreign> for SendError {
     }
 }
 
-impl Answer {
+impl ApiResponse {
     /// What this is, where it is not what the API answers. A success that does not name what was done
     /// is none.
     pub(crate) fn foreign(&self) -> Foreign {
@@ -119,7 +126,7 @@ impl Answer {
     }
 
     /// The host that a redirect names, and no more of it: there may be a secret in the rest.
-    fn points_to(&self) -> String {
+    pub(crate) fn points_to(&self) -> String {
         let location = self.headers.get(LOCATION).and_then(|value| value.to_str().ok());
         let host = location.and_then(|to| to.parse::<Uri>().ok()?.host().map(str::to_owned));
         host.unwrap_or_else(|| "another path".to_owned())
@@ -133,7 +140,7 @@ impl Answer {
 
     /// The body, where it is JSON.
     pub(crate) fn json(&self) -> Value {
-        serde_json::from_slice(&self.body).unwrap_or(Value::Null)
+        super::json::read(&self.body).unwrap_or(Value::Null)
     }
 
     /// What `Retry-After` says in seconds.
@@ -145,13 +152,36 @@ impl Answer {
 
 impl ApiClient {
     pub(crate) fn new() -> Self {
-        let mut http = HttpConnector::new();
+        Self::trusting(&[])
+    }
+
+    /// One that believes certificates of these authorities (DER), too.
+    pub(crate) fn trusting(roots: &[Vec<u8>]) -> Self {
+        Self::with(roots, Names { public: false })
+    }
+
+    /// One that finds no names but those of public machines. An address in numbers is for the caller to judge.
+    pub(crate) fn to_public() -> Self {
+        Self::with(&[], Names { public: true })
+    }
+
+    fn with(roots: &[Vec<u8>], names: Names) -> Self {
+        let mut believed = RootCertStore::empty();
+        believed.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
+        // What is no certificate speaks for nobody.
+        believed.add_parsable_certificates(roots.iter().map(|root| root.as_slice().into()));
+        let ring = Arc::new(rustls::crypto::ring::default_provider());
+        let tls = ClientConfig::builder_with_provider(ring)
+            .with_safe_default_protocol_versions()
+            .expect("ring has the suites of TLS 1.2 and 1.3")
+            .with_root_certificates(believed)
+            .with_no_client_auth();
+        let mut http = HttpConnector::new_with_resolver(names);
         http.enforce_http(false);
         http.set_connect_timeout(Some(CONNECT_MAX));
         http.set_nodelay(true);
         let https = HttpsConnectorBuilder::new()
-            .with_provider_and_webpki_roots(rustls::crypto::ring::default_provider())
-            .expect("ring has the suites of TLS 1.2 and 1.3")
+            .with_tls_config(tls)
             .https_or_http()
             .enable_http1()
             .wrap_connector(http);
@@ -167,19 +197,25 @@ impl ApiClient {
         method: Method,
         url: &str,
         headers: &[(&str, &str)],
-        body: Option<&Value>,
+        body: impl Into<Payload<'_>>,
         patience: Duration,
-    ) -> Result<Answer, OutwardError> {
-        let mut request = Request::builder().method(method).uri(url);
-        for (name, value) in headers {
-            request = request.header(*name, *value);
-        }
-        let bytes = match body {
-            Some(value) => {
+    ) -> Result<ApiResponse, OutwardError> {
+        let mut request = with_headers(Request::builder().method(method).uri(url), headers);
+        let bytes = match body.into() {
+            Payload::Json(value) => {
                 request = request.header(CONTENT_TYPE, "application/json");
                 Bytes::from(value.to_string())
             }
-            None => Bytes::new(),
+            Payload::Form(form) => {
+                let (kind, bytes) = form.finish();
+                request = request.header(CONTENT_TYPE, kind);
+                bytes
+            }
+            Payload::Made(bytes) => {
+                request = request.header(CONTENT_TYPE, "application/json");
+                Bytes::from(bytes)
+            }
+            Payload::Nothing => Bytes::new(),
         };
         let request = request
             .body(Full::new(bytes))
@@ -190,7 +226,48 @@ impl ApiClient {
         }
     }
 
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Answer, OutwardError> {
+    /// Loads a file that has at most so many bytes.
+    pub(crate) async fn load(
+        &self,
+        url: &str,
+        headers: &[(&str, &str)],
+        bytes_max: u64,
+    ) -> Result<Bytes, FileError> {
+        let request = with_headers(Request::builder().uri(url), headers);
+        let malformed = |_| FileError::Gone { why: "its address is malformed".to_owned() };
+        let request = request.body(Full::new(Bytes::new())).map_err(malformed)?;
+        let unavailable = |why: String| FileError::Unavailable { why };
+        let loading = async {
+            let response = self.client.request(request).await;
+            let (head, body) = response.map_err(|error| unavailable(reason(&error)))?.into_parts();
+            match head.status.as_u16() {
+                200 => {}
+                status @ (404 | 410) => {
+                    return Err(FileError::Gone { why: format!("status {status}") });
+                }
+                status => return Err(unavailable(format!("status {status}"))),
+            }
+            let said = head.headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok());
+            let said = said.and_then(|bytes| bytes.parse::<u64>().ok());
+            let large = || FileError::TooLarge { max: bytes_max };
+            if said.is_some_and(|bytes| bytes > bytes_max) {
+                return Err(large());
+            }
+            // Whatever it said of its length.
+            let most = usize::try_from(bytes_max).unwrap_or(usize::MAX);
+            match Limited::new(body, most).collect().await {
+                Ok(body) => Ok(body.to_bytes()),
+                Err(error) if error.is::<LengthLimitError>() => Err(large()),
+                Err(error) => Err(unavailable(error.to_string())),
+            }
+        };
+        match tokio::time::timeout(LOAD_MAX, loading).await {
+            Ok(loaded) => loaded,
+            Err(_elapsed) => Err(unavailable(format!("it took longer than {LOAD_MAX:?}"))),
+        }
+    }
+
+    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<ApiResponse, OutwardError> {
         let response = self.client.request(request).await.map_err(|error| {
             let why = reason(&error);
             match error.is_connect() {
@@ -201,8 +278,19 @@ impl ApiClient {
         let (head, body) = response.into_parts();
         let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
         let body = body.map_err(|error| OutwardError::NoAnswer(error.to_string()))?.to_bytes();
-        Ok(Answer { status: head.status.as_u16(), headers: head.headers, body })
+        Ok(ApiResponse { status: head.status.as_u16(), headers: head.headers, body })
     }
+}
+
+/// With these headers, and with the program's name: some servers answer nobody who has none.
+fn with_headers(mut request: request::Builder, headers: &[(&str, &str)]) -> request::Builder {
+    if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(USER_AGENT.as_str())) {
+        request = request.header(USER_AGENT, concat!("botmesh/", env!("CARGO_PKG_VERSION")));
+    }
+    for (name, value) in headers {
+        request = request.header(*name, *value);
+    }
+    request
 }
 
 /// The innermost cause: the outer ones say no more than that there is one.
@@ -229,7 +317,9 @@ mod tests {
         for (name, value) in headers {
             map.insert(*name, HeaderValue::from_static(value));
         }
-        Answer { status, headers: map, body: Bytes::from_static(body.as_bytes()) }.foreign().into()
+        ApiResponse { status, headers: map, body: Bytes::from_static(body.as_bytes()) }
+            .foreign()
+            .into()
     }
 
     #[test]

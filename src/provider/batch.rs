@@ -59,7 +59,7 @@ impl Batch {
         link: &Link,
         store: &dyn Store,
     ) -> Result<Vec<Delivered>, DeliverError> {
-        self.move_chats(link).await?;
+        let moved = self.move_chats(link).await?;
         let messages = std::mem::take(&mut self.messages);
         let (delivered, bad) = leaving_out_bad(link, messages, None).await?;
         self.bad.extend(bad);
@@ -70,6 +70,7 @@ impl Batch {
             }
         }
         self.tell(provider, link);
+        tell_moved(provider, link, moved);
         Ok(delivered)
     }
 
@@ -80,30 +81,34 @@ impl Batch {
         link: &Link,
         cursor: &[u8],
     ) -> Result<Vec<Delivered>, DeliverError> {
-        self.move_chats(link).await?;
+        let moved = self.move_chats(link).await?;
         let messages = std::mem::take(&mut self.messages);
         let past = Some((provider, cursor));
         let (delivered, bad) = leaving_out_bad(link, messages, past).await?;
         self.bad.extend(bad);
         self.tell(provider, link);
+        tell_moved(provider, link, moved);
         Ok(delivered)
     }
 
     /// As [`Batch::take`], for a transport whose other side remembers where it stands.
     #[cfg(feature = "whatsapp-web")]
     pub(crate) async fn take_in(mut self, provider: &str, link: &Link) -> Result<(), DeliverError> {
-        self.move_chats(link).await?;
+        let moved = self.move_chats(link).await?;
         let messages = std::mem::take(&mut self.messages);
         let (_, bad) = leaving_out_bad(link, messages, None).await?;
         self.bad.extend(bad);
         self.tell(provider, link);
+        tell_moved(provider, link, moved);
         Ok(())
     }
 
-    /// Moves what is kept of chats that go on under another id, before a message under that comes.
-    async fn move_chats(&mut self, link: &Link) -> Result<(), DeliverError> {
-        for (from, to) in &self.moved {
-            match link.rekey(from, to, Taken::KeepNew).await {
+    /// Moves what is kept of chats that go on under another id, before a message under that comes. What it
+    /// returns is to be told once all is committed.
+    pub(crate) async fn move_chats(&mut self, link: &Link) -> Result<Moved, DeliverError> {
+        let mut done = Vec::new();
+        for (from, to) in std::mem::take(&mut self.moved) {
+            match link.rekey(&from, &to, Taken::KeepNew).await {
                 Ok(()) | Err(RekeyError::Commit(CommitError::Unsupported { .. })) => {}
                 Err(RekeyError::Commit(error)) => {
                     let (why, retry_after) = (error.to_string(), Duration::from_secs(1));
@@ -113,8 +118,13 @@ impl Batch {
                     self.bad.push(BadItem { at: format!("chat {from}"), why: error.to_string() });
                 }
             }
+            // What was said before the news came with it.
+            for message in self.messages.iter_mut().filter(|message| message.chat == from) {
+                message.chat = to.clone();
+            }
+            done.push((from, to));
         }
-        Ok(())
+        Ok(done)
     }
 
     /// Tells what is no message.
@@ -125,9 +135,16 @@ impl Batch {
         for kind in self.unknown {
             link.notice(provider, Notice::Unknown { kind });
         }
-        for (from, to) in self.moved {
-            link.notice(provider, Notice::Moved { from, to });
-        }
+    }
+}
+
+/// Chats that go on under another id: (until now, from now on).
+pub(crate) type Moved = Vec<(ChatKey, ChatKey)>;
+
+/// Tells of chats that were moved.
+pub(crate) fn tell_moved(provider: &str, link: &Link, moved: Moved) {
+    for (from, to) in moved {
+        link.notice(provider, Notice::Moved { from, to });
     }
 }
 

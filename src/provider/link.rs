@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 
 use super::batch::BadItem;
 use super::receipt::Receipt;
 use super::{DeliverError, Delivered};
-use crate::store::{RekeyError, Taken};
+use crate::store::{BlobId, RekeyError, Taken};
 use crate::types::{ChatKey, Message};
 
 /// What a provider has to tell besides messages.
@@ -76,6 +77,16 @@ pub trait Inbox: Send + Sync + 'static {
     /// All rows of the provider's own, by name, and only while this replica leads the transport.
     async fn all_kept(&self, _provider: &str) -> Result<Vec<(String, Vec<u8>)>, DeliverError> {
         Err(keeps_nothing())
+    }
+
+    /// Keeps a file beside the rows; its name. `None` where the bot's store keeps none.
+    async fn keep_file(&self, _bytes: Bytes) -> Result<Option<BlobId>, DeliverError> {
+        Ok(None)
+    }
+
+    /// A file that [`Inbox::keep_file`] kept, on whichever replica; `None` where it is not any more.
+    async fn file(&self, _id: BlobId) -> Result<Option<Bytes>, DeliverError> {
+        Ok(None)
     }
 
     /// A chat goes on under another key (guarantee B2): see
@@ -162,6 +173,17 @@ impl Link {
     /// their names; refused like a write once the lead is lost.
     pub async fn all_kept(&self, provider: &str) -> Result<Vec<(String, Vec<u8>)>, DeliverError> {
         self.inbox.all_kept(provider).await
+    }
+
+    /// Keeps a file that came in with a message, before that is delivered, for whoever loads it later on
+    /// whichever replica. `None` where the bot's store keeps no files.
+    pub async fn keep_file(&self, bytes: Bytes) -> Result<Option<BlobId>, DeliverError> {
+        self.inbox.keep_file(bytes).await
+    }
+
+    /// A file that [`Link::keep_file`] kept; `None` where it is not any more.
+    pub async fn file(&self, id: BlobId) -> Result<Option<Bytes>, DeliverError> {
+        self.inbox.file(id).await
     }
 
     /// Says that a chat goes on under another key, before any message under that is delivered: a

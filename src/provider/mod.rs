@@ -40,12 +40,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 
 use crate::clock::BootInstant;
-use crate::content::{Content, Platform};
-use crate::types::{ChatKey, Fence};
+use crate::content::{Content, File, Platform};
+use crate::types::{ChatKey, Fence, Message};
 
-#[cfg(any(feature = "discord", feature = "meta", feature = "telegram", feature = "whatsapp-web"))]
+#[cfg(feature = "tls")]
+#[cfg_attr(
+    not(all(feature = "discord", feature = "meta", feature = "telegram")),
+    allow(dead_code, reason = "each provider needs a part of it")
+)]
 mod api_client;
 mod batch;
 #[cfg(any(test, feature = "test-util"))]
@@ -56,12 +61,22 @@ pub mod discord;
 pub mod email;
 #[cfg(any(feature = "discord", feature = "email", feature = "whatsapp-web"))]
 mod encrypted;
+#[cfg(feature = "tls")]
+#[cfg_attr(
+    not(all(feature = "discord", feature = "meta", feature = "telegram")),
+    allow(dead_code, reason = "each provider needs a part of it")
+)]
+mod form;
 #[cfg(any(feature = "discord", feature = "email", feature = "meta", feature = "whatsapp-web"))]
 mod format;
+mod json;
 mod lease;
 mod link;
 #[cfg(feature = "meta")]
 pub mod meta;
+mod pace;
+#[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "it is the client's that has TLS"))]
+mod reach;
 mod receipt;
 mod reply;
 #[cfg(feature = "test-util")]
@@ -78,9 +93,10 @@ pub use batch::{BadItem, Batch};
 pub use lease::SendLease;
 pub(crate) use lease::Until;
 pub use link::{Inbox, Link, Notice};
+pub use pace::{Pace, Rate};
 pub use receipt::{Receipt, ReceiptState};
 pub use reply::{Body, Reply, replies, room};
-pub(crate) use reply::{ContentBody, full_replies};
+pub(crate) use reply::{ContentBody, addressed, full_replies};
 pub use signature::Secret;
 
 /// What a provider and its platform share; a group's is [`ClusterSecret`](crate::raft::ClusterSecret).
@@ -174,6 +190,61 @@ pub enum SendError {
     #[error("not sent: {why}")]
     Misconfigured {
         /// What is wrong, and what to change.
+        why: String,
+    },
+}
+
+/// What a bot does in a chat without saying anything. It is done at once or not at all, and recorded nowhere.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Gesture {
+    /// It shows that it writes; that ends with what it says, or after some seconds.
+    Typing,
+    /// It has read the message.
+    Read,
+    /// It puts this emoji to the message.
+    React(String),
+}
+
+/// Why a file that somebody sent was not loaded.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum FileError {
+    /// The message holds no file.
+    #[error("this message holds no file; look at message.received() first")]
+    NoFile,
+    /// This provider loads none.
+    #[error("{provider} loads no files: {why}")]
+    Unsupported {
+        /// Its id.
+        provider: String,
+        /// Why, and what to do.
+        why: &'static str,
+    },
+    /// It is larger than asked for. Not more than that was loaded of it.
+    #[error("the file has more than {max} bytes")]
+    TooLarge {
+        /// The bound.
+        max: u64,
+    },
+    /// It lies where this bot loads nothing from.
+    #[error("the file at {address} is not loaded: {why}")]
+    NotAllowed {
+        /// The machine it is on.
+        address: String,
+        /// Why, and what to do.
+        why: String,
+    },
+    /// It is not there any more.
+    #[error("the file is not there any more: {why}")]
+    Gone {
+        /// What the platform said.
+        why: String,
+    },
+    /// It could not be loaded now.
+    #[error("the file cannot be loaded now: {why}; try again")]
+    Unavailable {
+        /// Why.
         why: String,
     },
 }
@@ -283,6 +354,41 @@ pub trait Provider: Send + Sync + 'static {
         self.send_under(delivery, lease).await
     }
 
+    /// Puts this in the place of a message that was sent (`None` = takes that away): what the platform calls it
+    /// from then on. `None` where it cannot, and nothing was changed: the content is then sent anew. Doing it
+    /// twice is to be as good as once.
+    async fn edit(
+        &self,
+        _delivery: &Delivery,
+        _sent: &SentId,
+        _content: Option<&Content>,
+    ) -> Result<Option<SentId>, SendError> {
+        Ok(None)
+    }
+
+    /// Does something about a message without saying anything. A platform that has no such thing does nothing.
+    async fn gesture(&self, _message: &Message, _gesture: &Gesture) -> Result<(), SendError> {
+        Ok(())
+    }
+
+    /// Loads a file that somebody sent in this chat, where it has at most so many bytes; what has more is
+    /// not read to its end.
+    async fn load_file(
+        &self,
+        _chat: &ChatKey,
+        _file: &File,
+        _bytes_max: u64,
+    ) -> Result<Bytes, FileError> {
+        let why = "it does not say where they are";
+        Err(FileError::Unsupported { provider: self.id().to_owned(), why })
+    }
+
+    /// How fast it may speak in this chat, and by which account (default: as fast as it can). The bot keeps to it,
+    /// all replicas together.
+    fn pace(&self, _chat: &ChatKey) -> Pace {
+        Pace::default()
+    }
+
     /// The longest that one send may take (default 2 min). One that takes longer is dropped, and
     /// whether it arrived is unknown.
     fn send_timeout(&self) -> Duration {
@@ -330,6 +436,32 @@ impl<P: Provider + ?Sized> Provider for Arc<P> {
         lease: &SendLease,
     ) -> Result<SentId, SendError> {
         (**self).send_content(delivery, content, lease).await
+    }
+
+    async fn edit(
+        &self,
+        delivery: &Delivery,
+        sent: &SentId,
+        content: Option<&Content>,
+    ) -> Result<Option<SentId>, SendError> {
+        (**self).edit(delivery, sent, content).await
+    }
+
+    async fn gesture(&self, message: &Message, gesture: &Gesture) -> Result<(), SendError> {
+        (**self).gesture(message, gesture).await
+    }
+
+    async fn load_file(
+        &self,
+        chat: &ChatKey,
+        file: &File,
+        bytes_max: u64,
+    ) -> Result<Bytes, FileError> {
+        (**self).load_file(chat, file, bytes_max).await
+    }
+
+    fn pace(&self, chat: &ChatKey) -> Pace {
+        (**self).pace(chat)
     }
 
     fn send_timeout(&self) -> Duration {

@@ -16,6 +16,19 @@ pub fn room(chat: &ChatKey) -> String {
     ChatKey::new(&chat.channel, &chat.chat).to_string()
 }
 
+/// Where a file is found, below the webhook's address.
+pub(crate) const FILES: &str = "files/";
+
+/// The content with the address of its file, where the group keeps that.
+pub(crate) fn addressed(mut content: Content) -> Content {
+    if let Some(media) = &mut content.media
+        && let Some(file) = &media.file
+    {
+        media.url = Some(format!("{FILES}{}", file.sha256));
+    }
+    content
+}
+
 /// What an outbox entry holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Body {
@@ -97,6 +110,7 @@ pub(crate) struct FullReply {
 
 impl FullReply {
     pub(crate) fn new(mut reply: Reply, content: Content) -> Self {
+        let content = addressed(content);
         if content.is_plain() {
             reply.text = content.text;
             return Self { reply, more: Map::new() };

@@ -32,7 +32,7 @@ static SAID: AtomicU64 = AtomicU64::new(1);
 
 fn number() -> u64 {
     #[cfg(feature = "test-util")]
-    if let Some(number) = crate::outside::seeded::number() {
+    if let Some(number) = crate::env::seeded::number() {
         return number;
     }
     SAID.fetch_add(1, Ordering::Relaxed)

@@ -48,19 +48,34 @@ impl Secret {
         own.ct_eq(&given).into()
     }
 
+    /// HMAC-SHA256 of these parts, one after another.
+    pub(crate) fn make(&self, parts: &[&[u8]]) -> Vec<u8> {
+        self.mac_of(parts).finalize().into_bytes().to_vec()
+    }
+
+    /// Whether this is the HMAC-SHA256 of these parts.
+    pub(crate) fn made(&self, parts: &[&[u8]], mac: &[u8]) -> bool {
+        self.mac_of(parts).verify_slice(mac).is_ok()
+    }
+
     /// The secret, for the other side to be told.
-    #[cfg(feature = "telegram")]
     pub(crate) fn text(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(&self.0)
     }
 
     fn mac(&self, body: &[u8]) -> Hmac<Sha256> {
+        self.mac_of(&[body])
+    }
+
+    fn mac_of(&self, parts: &[&[u8]]) -> Hmac<Sha256> {
         let keyed = Hmac::<Sha256>::new_from_slice(&self.0);
-        keyed.expect("HMAC takes a key of any length").chain_update(body)
+        let keyed = keyed.expect("HMAC takes a key of any length");
+        parts.iter().fold(keyed, |mac, part| mac.chain_update(part))
     }
 }
 
-fn unhex(digits: &str) -> Option<Vec<u8>> {
+/// The bytes that hexadecimal digits stand for.
+pub(crate) fn unhex(digits: &str) -> Option<Vec<u8>> {
     let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     let pairs = digits.as_bytes().chunks(2);
     pairs.map(|pair| Some(digit(*pair.first()?)? << 4 | digit(*pair.get(1)?)?)).collect()

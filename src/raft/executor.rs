@@ -21,7 +21,7 @@ mod seeded {
     use openraft::rt::deterministic_rng::DeterministicRng;
     use openraft::rt::watch as channel;
 
-    use crate::outside;
+    use crate::env;
     use crate::watch;
 
     /// tokio but for [`outside`] and [`watch`].
@@ -75,7 +75,7 @@ mod seeded {
         fn thread_rng() -> Self::ThreadLocalRng {
             // openraft's own type is the only one of its version of `rand` that is at hand here.
             let drawn = async { DeterministicRng::<TokioRuntime>::thread_rng() };
-            let drawn = DeterministicRng::<TokioRuntime>::scope(outside::seed(), drawn);
+            let drawn = DeterministicRng::<TokioRuntime>::scope(env::seed(), drawn);
             drawn.now_or_never().expect("it waits for nothing")
         }
 
@@ -100,7 +100,7 @@ mod seeded {
             F: FnOnce() -> T + Send + 'static,
             T: Send + 'static,
         {
-            outside::off_thread(f).await.map_err(io::Error::other)
+            env::off_thread(f).await.map_err(io::Error::other)
         }
     }
 

@@ -23,13 +23,13 @@ use super::storage::log::LogStore;
 use super::storage::state::StateStore;
 use super::time::renewal_age;
 use super::time::session_expiry::SessionClock;
-use super::transport::peers::{CallError, Lane, Peers, REACHABLE};
+use super::transport::peers::{CallError, Peers, REACHABLE, TrafficClass};
 use super::transport::wire::{ForwardAnswer, ReadIndex, ReadIndexAnswer};
 use super::types::{LogId, Peer, Proposal, Role, StoredMembership, TypeConfig, Vote};
 use crate::clock::{BootInstant, Clock};
+use crate::env;
 use crate::group::Unavailable;
 use crate::machine::{BatchReply, ClientId, Command, Machine};
-use crate::outside;
 use crate::types::NodeId;
 
 /// A leader that was not heard for this many heartbeats is not asked.
@@ -276,7 +276,7 @@ impl Member {
     /// Where the next snapshot that comes in is written.
     pub(crate) fn incoming_snapshot(&self) -> std::io::Result<PathBuf> {
         std::fs::create_dir_all(&self.incoming)?;
-        Ok(self.incoming.join(format!("{}", outside::uuid().simple())))
+        Ok(self.incoming.join(format!("{}", env::uuid().simple())))
     }
 
     /// One ReadIndex round: up to where to apply.
@@ -290,7 +290,8 @@ impl Member {
             Leader::At(id, address) => {
                 let to = (id, address.as_str());
                 let within = self.timing.election_max;
-                let asked = self.peers.call(Lane::Beat, to, "/raft/read-index", &ReadIndex, within);
+                let asked =
+                    self.peers.call(TrafficClass::Beat, to, "/raft/read-index", &ReadIndex, within);
                 let answer = tokio::select! {
                     biased;
                     answer = asked => answer,
@@ -368,7 +369,7 @@ impl ProposalTransport for MemberTransport {
                 // Its own task: the local apply often comes before the answer, and dropping a
                 // request half-way costs its connection.
                 let asked = tokio::spawn(async move {
-                    let (lane, to) = (Lane::Forward, (id, address.as_str()));
+                    let (lane, to) = (TrafficClass::Forward, (id, address.as_str()));
                     let (path, within) = ("/raft/forward", FORWARD_WITHIN);
                     let renewed =
                         renewed.map(|at| (renewal_age::HEADER, member.peers.clocks.name(at)));

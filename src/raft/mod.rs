@@ -9,10 +9,14 @@
 //! | `membership` | who belongs to the group, who votes, how many more failures it stands |
 //! | `failover` | from a leader's death to the next leader |
 //! | `time` | the group's time, the age of renewals, the end of sessions |
+//! | `backup` | copies of a whole group, and the ways back from them |
+//! | `blobs` | files beside the log |
 //! | `admin` | `/cluster/*`: status, joins, reports of deaths |
 //! | `simulated` | the same in one thread, on a simulated network, disk and clock |
 
 pub(crate) mod admin;
+pub(crate) mod backup;
+pub(crate) mod blobs;
 pub(crate) mod error;
 pub(crate) mod executor;
 pub(crate) mod failover;
@@ -26,14 +30,17 @@ pub(crate) mod released_tests;
 pub(crate) mod simulated;
 pub(crate) mod storage;
 pub(crate) mod time;
+pub(crate) mod timeline;
 pub(crate) mod transport;
 pub(crate) mod types;
 
+pub(crate) use admin::api::HOP;
 pub use admin::messages::{
     DeathAnswer, DeathReport, JoinAnswer, JoinRequest, LeaveAnswer, LeaveRequest, Problem,
-    YieldAnswer, YieldRequest,
+    ReplaceAnswer, ReplaceRequest, SnapshotAnswer, YieldAnswer, YieldRequest,
 };
 pub use admin::status::{LeadStatus, NodeStatus, Readiness, SessionStatus, Status, TurnCounts};
+pub use backup::{Restored, known_peers, recover, restore, verify as verify_backup};
 pub use error::NodeError;
 pub use node::Node;
 pub use node::options::{NodeLimits, NodeOptions, Start, Timing};

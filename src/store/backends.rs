@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 
 use super::group::MemoryStore;
 use super::{
@@ -11,6 +12,7 @@ use super::{
     StoreError, Taken,
 };
 use crate::clock::BootInstant;
+use crate::group::BlobId;
 use crate::machine::records::{DeadLetter, JournalRecord, OutboxEntry, Row, TaskView as Task};
 use crate::types::{ChatKey, Incarnation, Prefix, Revision, RowKey, Table, TicketId};
 
@@ -188,6 +190,18 @@ macro_rules! pass_on {
             fn deadline(&self) -> BootInstant {
                 let $this = self;
                 $inner.deadline()
+            }
+            async fn keep_file(&self, bytes: Bytes) -> Result<BlobId, CommitError> {
+                let $this = self;
+                $inner.keep_file(bytes).await
+            }
+            async fn file(&self, id: BlobId) -> Result<Option<Bytes>, StoreError> {
+                let $this = self;
+                $inner.file(id).await
+            }
+            async fn tend_files(&self) -> Result<(), StoreError> {
+                let $this = self;
+                $inner.tend_files().await
             }
         }
     };

@@ -10,15 +10,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 
 use super::{
     Authority, Claim, CommitError, Consistency, Feature, FencedLock, Op, RekeyError, Store,
-    StoreError, Taken,
+    StoreError, Taken, files,
 };
 use crate::clock::BootInstant;
 use crate::coordinator::error::LostReason;
 use crate::coordinator::{CoordinatorOptions, GroupCoordinator, MemoryCoordinator};
-use crate::group::{ExecuteError, Group, MemoryHub, Topic, look};
+use crate::group::{
+    BlobId, ExecuteError, FromQueryResult, Group, MemoryHub, Query, QueryResult, look,
+    read_or_query, wait_for_change,
+};
 use crate::machine::command::Table;
 use crate::machine::records::{DeadLetter, JournalRecord, OutboxEntry, Row, TaskView as Task};
 use crate::machine::{
@@ -32,6 +36,9 @@ use crate::types::{
 /// How long one operation may take.
 const PATIENCE: Duration = Duration::from_secs(5);
 
+/// Programs of this level know messages that begin a flow.
+const LEVEL_ENTERING: u32 = 6;
+
 /// A store over a group, scoped to one prefix. Cheap to clone.
 #[derive(Clone)]
 pub struct GroupStore {
@@ -42,6 +49,10 @@ pub struct GroupStore {
 
 /// The store over a node of a Raft group: `RaftStore::new(node, prefix)`.
 pub type RaftStore = GroupStore;
+
+/// The store of a bot that embeds no node, over a connection to a group:
+/// `RemoteStore::new(remote.as_group(), prefix)`. See [`crate::remote`].
+pub type RemoteStore = GroupStore;
 
 impl fmt::Debug for GroupStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -70,8 +81,22 @@ impl GroupStore {
         Key { table: row.table, prefix: self.prefix.clone(), key: row.key.clone() }
     }
 
-    fn look<T>(&self, read: impl FnOnce(&Machine) -> T) -> T {
-        look(&*self.group, read)
+    /// Reads the machine of this process, or asks a node.
+    async fn look_up<T: FromQueryResult>(
+        &self,
+        local: impl FnOnce(&Machine) -> T,
+        query: impl FnOnce() -> Query,
+    ) -> Result<T, StoreError> {
+        let found = read_or_query(&*self.group, local, query, self.deadline()).await;
+        found.map_err(|why| StoreError::Unavailable { why: why.to_string() })
+    }
+
+    /// The error of a caller that has lost this queue. Names the new holder if the group answers.
+    async fn fenced(&self, queue: &QueueKey) -> CommitError {
+        let query = || Query::Holder(queue.clone());
+        let found = self.look_up(|machine| machine.holder(queue), query).await;
+        let holder = found.unwrap_or_default();
+        CommitError::Fenced { holder: holder.map(|holder| (holder.session, holder.fence)) }
     }
 
     /// Waits until this node has applied all that was acknowledged.
@@ -86,15 +111,13 @@ impl GroupStore {
         self.group.execute(command, deadline).await.map_err(failed)
     }
 
-    fn holding(&self, by: &Authority<'_>) -> Result<(Holding, BootInstant), CommitError> {
+    async fn holding(&self, by: &Authority<'_>) -> Result<(Holding, BootInstant), CommitError> {
         let deadline = self.deadline();
         match by {
             Authority::Nobody => Ok((Holding::Nobody, deadline)),
             Authority::Turn(turn) => {
                 if turn.check().is_err() {
-                    let holder = self.look(|machine| machine.holder(turn.queue()));
-                    let holder = holder.map(|holder| (holder.session, holder.fence));
-                    return Err(CommitError::Fenced { holder });
+                    return Err(self.fenced(turn.queue()).await);
                 }
                 let holding = Holding::Holder {
                     queue: turn.queue().clone(),
@@ -106,9 +129,7 @@ impl GroupStore {
             }
             Authority::Lead(lead) => {
                 if lead.check().is_err() {
-                    let holder = self.look(|machine| machine.holder(lead.queue()));
-                    let holder = holder.map(|holder| (holder.session, holder.fence));
-                    return Err(CommitError::Fenced { holder });
+                    return Err(self.fenced(lead.queue()).await);
                 }
                 let holding = Holding::Holder {
                     queue: lead.queue().clone(),
@@ -158,12 +179,12 @@ impl GroupStore {
     }
 
     /// A yes or no of the machine.
-    async fn settle(&self, command: Command) -> Result<bool, CommitError> {
-        settled(self.execute(command, self.deadline()).await?)
+    async fn execute_if_valid(&self, command: Command) -> Result<bool, CommitError> {
+        took_effect(self.execute(command, self.deadline()).await?)
     }
 }
 
-fn settled(reply: Reply) -> Result<bool, CommitError> {
+fn took_effect(reply: Reply) -> Result<bool, CommitError> {
     match reply {
         Reply::Done | Reply::Renewed { .. } => Ok(true),
         Reply::Stale | Reply::UnknownTicket | Reply::NotYours | Reply::SessionExpired => Ok(false),
@@ -263,8 +284,8 @@ impl Store for GroupStore {
         self.shared
     }
 
-    fn supports(&self, _feature: Feature) -> bool {
-        true
+    fn supports(&self, feature: Feature) -> bool {
+        feature != Feature::Entering || self.group.command_level() >= LEVEL_ENTERING
     }
 
     async fn read(&self, key: &RowKey, how: Consistency<'_>) -> Result<Option<Row>, StoreError> {
@@ -275,7 +296,8 @@ impl Store for GroupStore {
                 why: format!("the turn of {} is lost ({reason:?}); stop", turn.key()),
             })?,
         }
-        Ok(self.look(|machine| machine.row(&self.key(key))))
+        let key = self.key(key);
+        self.look_up(|machine| machine.row(&key), || Query::Row(key.clone())).await
     }
 
     async fn scan(
@@ -285,15 +307,17 @@ impl Store for GroupStore {
         limit: usize,
     ) -> Result<Vec<(RowKey, Row)>, StoreError> {
         self.barrier().await?;
-        let first =
+        let from =
             Key { table, prefix: self.prefix.clone(), key: after.unwrap_or_default().to_owned() };
-        let rows = self.look(|machine| machine.scan(&first, after.is_some(), limit));
+        let after = after.is_some();
+        let query = || Query::Rows { from: from.clone(), after, limit };
+        let rows = self.look_up(|machine| machine.scan(&from, after, limit), query).await?;
         Ok(rows.into_iter().map(|(key, row)| (RowKey::new(table, key.key), row)).collect())
     }
 
     async fn commit(&self, by: Authority<'_>, ops: Vec<Op>) -> Result<Vec<Revision>, CommitError> {
         check_sizes(&ops)?;
-        let (holding, deadline) = self.holding(&by)?;
+        let (holding, deadline) = self.holding(&by).await?;
         let turn = match by {
             Authority::Turn(turn) => Some(turn),
             Authority::Nobody | Authority::Lead(_) | Authority::Fence { .. } => None,
@@ -357,16 +381,17 @@ impl Store for GroupStore {
         ttl_ms: u64,
     ) -> Result<bool, CommitError> {
         let (prefix, key) = (self.prefix.clone(), key.to_owned());
-        self.settle(Command::RenewLock { prefix, key, token, ttl_ms }).await
+        self.execute_if_valid(Command::RenewLock { prefix, key, token, ttl_ms }).await
     }
 
     async fn release_lock(&self, key: &str, token: Incarnation) -> Result<bool, CommitError> {
         let (prefix, key) = (self.prefix.clone(), key.to_owned());
-        self.settle(Command::ReleaseLock { prefix, key, token }).await
+        self.execute_if_valid(Command::ReleaseLock { prefix, key, token }).await
     }
 
     async fn journal(&self, ticket: TicketId) -> Result<Option<JournalRecord>, StoreError> {
-        Ok(self.look(|machine| machine.journal(&self.prefix, ticket)))
+        let query = || Query::Journal(self.prefix.clone(), ticket);
+        self.look_up(|machine| machine.journal(&self.prefix, ticket), query).await
     }
 
     async fn outbox(
@@ -375,20 +400,20 @@ impl Store for GroupStore {
         after: u64,
         limit: usize,
     ) -> Result<Vec<OutboxEntry>, StoreError> {
-        Ok(self.look(|machine| machine.outbox(&self.prefix, chat, after, limit)))
+        let query =
+            || Query::Outbox { prefix: self.prefix.clone(), chat: chat.to_owned(), after, limit };
+        self.look_up(|machine| machine.outbox(&self.prefix, chat, after, limit), query).await
     }
 
     async fn outbox_owner(&self, chat: &str) -> Result<Option<Incarnation>, StoreError> {
-        Ok(self.look(|machine| machine.outbox_owner(&self.prefix, chat)))
+        let query = || Query::OutboxOwner(self.prefix.clone(), chat.to_owned());
+        self.look_up(|machine| machine.outbox_owner(&self.prefix, chat), query).await
     }
 
     async fn outbox_beyond(&self, chat: &str, after: u64) -> Result<(), StoreError> {
-        // Registered before the look: nothing falls between the look and the wait.
-        let topic = Topic::Replies(self.prefix.clone(), chat.to_owned());
-        let mut grown = self.group.wakeups().wait_for(topic);
-        while self.outbox(chat, after, 1).await?.is_empty() {
-            grown.woken().await;
-        }
+        let (prefix, chat) = (self.prefix.clone(), chat.to_owned());
+        let outbox = Query::Outbox { prefix, chat, after, limit: 1 };
+        wait_for_change(&*self.group, outbox, QueryResult::Outbox(Vec::new())).await;
         Ok(())
     }
 
@@ -402,11 +427,11 @@ impl Store for GroupStore {
         let (prefix, chat) = (self.prefix.clone(), chat.to_owned());
         let mark = Command::MarkSent { prefix, chat, up_to, session: sender };
         if within.is_zero() {
-            return self.settle(mark).await;
+            return self.execute_if_valid(mark).await;
         }
         let latest = self.group.clock().now() + within;
         let asked = self.group.execute_by(mark, latest, latest + PATIENCE).await;
-        settled(asked.map_err(failed)?)
+        took_effect(asked.map_err(failed)?)
     }
 
     async fn rekey(&self, from: &ChatKey, to: &ChatKey, taken: Taken) -> Result<(), RekeyError> {
@@ -428,33 +453,32 @@ impl Store for GroupStore {
 
     async fn dead_letters(&self) -> Result<Vec<DeadLetter>, StoreError> {
         self.barrier().await?;
-        Ok(self.look(|machine| machine.dead_letters(&self.prefix)))
+        let query = || Query::DeadLetters(self.prefix.clone());
+        self.look_up(|machine| machine.dead_letters(&self.prefix), query).await
     }
 
     async fn settle_dead_letter(&self, ticket: TicketId, retry: bool) -> Result<bool, CommitError> {
-        self.settle(Command::DeadLetter { prefix: self.prefix.clone(), ticket, retry }).await
+        self.execute_if_valid(Command::DeadLetter { prefix: self.prefix.clone(), ticket, retry })
+            .await
     }
 
     fn now_ms(&self) -> u64 {
-        self.look(Machine::now_ms).max(self.group.clock().wall_ms())
+        look(&*self.group, Machine::now_ms).max(self.group.time_ms())
     }
 
     async fn ensure_task(&self, id: &str, due_ms: u64, body: Vec<u8>) -> Result<bool, CommitError> {
         let (prefix, id) = (self.prefix.clone(), id.to_owned());
-        self.settle(Command::EnsureTask { prefix, id, due_ms, body }).await
+        self.execute_if_valid(Command::EnsureTask { prefix, id, due_ms, body }).await
     }
 
     async fn task(&self, id: &str) -> Result<Option<Task>, StoreError> {
-        Ok(self.look(|machine| machine.task(&self.prefix, id)))
+        let query = || Query::Task(self.prefix.clone(), id.to_owned());
+        self.look_up(|machine| machine.task(&self.prefix, id), query).await
     }
 
     async fn task_changed(&self, id: &str, seen: Option<&Task>) -> Result<(), StoreError> {
-        // Registered before the look: nothing falls between the look and the wait.
-        let topic = Topic::Task(self.prefix.clone(), id.to_owned());
-        let mut changed = self.group.wakeups().wait_for(topic);
-        while self.task(id).await?.as_ref() == seen {
-            changed.woken().await;
-        }
+        let task = Query::Task(self.prefix.clone(), id.to_owned());
+        wait_for_change(&*self.group, task, QueryResult::Task(seen.cloned())).await;
         Ok(())
     }
 
@@ -481,7 +505,7 @@ impl Store for GroupStore {
         next_ms: Option<u64>,
     ) -> Result<bool, CommitError> {
         let (prefix, id) = (self.prefix.clone(), id.to_owned());
-        self.settle(Command::FinishTask { prefix, id, due_ms, session, next_ms }).await
+        self.execute_if_valid(Command::FinishTask { prefix, id, due_ms, session, next_ms }).await
     }
 
     async fn return_task(
@@ -491,11 +515,23 @@ impl Store for GroupStore {
         session: Incarnation,
     ) -> Result<bool, CommitError> {
         let (prefix, id) = (self.prefix.clone(), id.to_owned());
-        self.settle(Command::ReturnTask { prefix, id, due_ms, session }).await
+        self.execute_if_valid(Command::ReturnTask { prefix, id, due_ms, session }).await
     }
 
     fn deadline(&self) -> BootInstant {
         self.group.clock().now() + PATIENCE
+    }
+
+    async fn keep_file(&self, bytes: Bytes) -> Result<BlobId, CommitError> {
+        files::keep(self, bytes).await
+    }
+
+    async fn file(&self, id: BlobId) -> Result<Option<Bytes>, StoreError> {
+        files::load(self, id).await
+    }
+
+    async fn tend_files(&self) -> Result<(), StoreError> {
+        files::tend(self).await
     }
 }
 

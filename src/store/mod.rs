@@ -11,24 +11,34 @@ mod backends;
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;
 mod ext;
+mod files;
 mod group;
 
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 
 use crate::clock::BootInstant;
 use crate::coordinator::{Lead, Turn};
 use crate::types::{ChatKey, Fence, Incarnation, Prefix, Revision, TicketId};
 
 pub use ext::{StoreExt, UpdateError};
+pub(crate) use files::file_room;
 pub(crate) use group::user_key;
-pub use group::{GroupStore, MemoryStore, RaftStore};
+pub use group::{GroupStore, MemoryStore, RaftStore, RemoteStore};
 
+pub use crate::group::{BLOB_BYTES_MAX, BlobId};
 pub use crate::machine::{
     Admit, DeadLetter, Expect, JournalRecord, OutboxEntry, Outgoing, Row, TaskView as Task,
 };
 pub use crate::types::{RowKey, Table};
+
+/// How many days a file is kept.
+pub const FILE_DAYS: u64 = 30;
+
+/// What a store without files says.
+const FILES: &str = "files; give the address that each can be loaded from";
 
 /// How fresh a read must be (guarantee F4).
 #[derive(Clone, Copy, Debug)]
@@ -242,6 +252,9 @@ pub enum Feature {
     Locks,
     /// Scheduled tasks (guarantee G4).
     Tasks,
+    /// Every replica knows that a journaled message may begin a flow: one of version 0.1.0 would take it for
+    /// something that a user said.
+    Entering,
 }
 
 /// A held lock (guarantee F2).
@@ -264,7 +277,8 @@ pub struct Claim {
 
 /// What a bot keeps. See the module's rustdoc for the duties of a caller.
 ///
-/// No default bodies: a wrapper that forgets a method would lose it silently.
+/// Hardly any default bodies: a wrapper that forgets a method would lose it silently. Files alone came later,
+/// and a store need not keep any.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
     /// The prefix this store is scoped to.
@@ -393,4 +407,21 @@ pub trait Store: Send + Sync + 'static {
 
     /// Until when a call made now may take; the store's own deadline for one operation.
     fn deadline(&self) -> BootInstant;
+
+    /// Keeps a file beside the rows, for [`FILE_DAYS`] from the last time it was kept; its name, which is
+    /// made of its bytes. After `Ok` it is on a majority of the group.
+    async fn keep_file(&self, _bytes: Bytes) -> Result<BlobId, CommitError> {
+        Err(CommitError::Unsupported { what: FILES })
+    }
+
+    /// A file that was kept; `None` where it is not any more.
+    async fn file(&self, _id: BlobId) -> Result<Option<Bytes>, StoreError> {
+        Err(StoreError::Unsupported { what: FILES })
+    }
+
+    /// Lets go of files whose time is over, and fetches those that this node lacks. To be called now and
+    /// then.
+    async fn tend_files(&self) -> Result<(), StoreError> {
+        Err(StoreError::Unsupported { what: FILES })
+    }
 }

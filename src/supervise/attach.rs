@@ -19,6 +19,7 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 
 use super::link::{self, Answer, Contacts, SOCKET_VARIABLE, Said};
+use crate::tls::{Keys, Mode, Tls};
 use crate::types::ProcessToken;
 
 /// The variable in which a parent passes its pid to its child.
@@ -51,6 +52,7 @@ pub struct Link {
     token: ProcessToken,
     beat: Option<Duration>,
     contacts: watch::Sender<Option<Contacts>>,
+    tls: watch::Sender<Option<(Mode, Arc<Keys>)>>,
     /// Until [`Link::start`] takes it.
     stream: Mutex<Option<StdStream>>,
 }
@@ -108,6 +110,7 @@ impl Link {
             token,
             beat: beat_ms.map(|ms| Duration::from_millis(ms.max(1))),
             contacts: watch::channel(None).0,
+            tls: watch::channel(None).0,
             stream: Mutex::new(Some(stream)),
         }))
     }
@@ -122,6 +125,16 @@ impl Link {
         self.contacts.send_if_modified(|known| {
             let news = known.as_ref() != Some(&contacts);
             *known = Some(contacts);
+            news
+        });
+    }
+
+    /// Says how they are spoken to.
+    pub(crate) fn encrypt(&self, tls: &Tls) {
+        let said = tls.keys().map(|keys| (tls.mode(), keys));
+        self.tls.send_if_modified(|known| {
+            let news = *known != said;
+            *known = said;
             news
         });
     }
@@ -142,10 +155,17 @@ impl Link {
     async fn keep(&self, stream: StdStream) -> io::Result<()> {
         stream.set_nonblocking(true)?;
         let mut stream = UnixStream::from_std(stream)?;
-        let mut contacts = self.contacts.subscribe();
+        let (mut contacts, mut tls) = (self.contacts.subscribe(), self.tls.subscribe());
         contacts.mark_changed();
+        tls.mark_changed();
         loop {
             let said = tokio::select! {
+                // First how, then whom.
+                biased;
+                _ = tls.changed() => {
+                    let tls = tls.borrow_and_update().clone();
+                    tls.map(|(mode, keys)| Said::Tls { mode, keys: (*keys).clone() })
+                }
                 // `self` keeps the sender.
                 _ = contacts.changed() => contacts.borrow_and_update().clone().map(Said::Contacts),
                 () = next(self.beat) => Some(Said::Beat),

@@ -4,7 +4,9 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures_util::future::{join, maybe_done};
@@ -22,6 +24,7 @@ use super::link::{Acquaintance, Contacts, Desk, SOCKET_VARIABLE};
 use super::log::LogFile;
 use super::report::Reporter;
 use super::{Event, Options, Order, Output, PAUSE_MAX, PAUSE_MIN, Spec, WELL_AFTER};
+use crate::tls::Tls;
 use crate::types::ProcessToken;
 
 /// A sign of life may already be in the socket when its time is over: the parent itself may have
@@ -34,13 +37,12 @@ const LINE_BYTES_MAX: u64 = 16 * 1024;
 /// How long output is still read once the child is dead: others may hold its pipe.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
-pub(super) struct Keeper<'a> {
+pub(super) struct ChildSupervisor<'a> {
     pub(super) spec: &'a Spec,
     pub(super) options: &'a Options,
     pub(super) children: &'a Children,
     pub(super) orders: watch::Receiver<Order>,
     pub(super) events: mpsc::Sender<Event>,
-    pub(super) reporter: Option<Reporter>,
 }
 
 /// What one life leaves to the next.
@@ -48,15 +50,32 @@ pub(super) struct Keeper<'a> {
 struct Past {
     /// Reports under way, each bounded by itself.
     reports: JoinSet<()>,
-    /// Whom the child told of last.
+    /// Whom the child told of last, and how they are spoken to.
     contacts: Option<Contacts>,
+    tls: Option<Tls>,
 }
 
-impl Keeper<'_> {
+/// Where this program's file was when it began to supervise.
+fn own_program() -> Option<&'static Path> {
+    static OWN: OnceLock<Option<PathBuf>> = OnceLock::new();
+    OWN.get_or_init(|| std::env::current_exe().ok()).as_deref()
+}
+
+/// What is started for this program. A deploy may have removed this one's own file; the kernel has it for as
+/// long as it runs.
+fn startable(program: &Path) -> &Path {
+    match own_program() == Some(program) && !program.exists() {
+        true => Path::new("/proc/self/exe"),
+        false => program,
+    }
+}
+
+impl ChildSupervisor<'_> {
     pub(super) async fn keep(self) {
         let mut orders = self.orders.clone();
         let mut past = Past::default();
         let mut pause = PAUSE_MIN;
+        own_program();
         while *self.orders.borrow() == Order::Run {
             let started = Instant::now();
             let ended = self.once(&mut past).await;
@@ -122,7 +141,7 @@ impl Keeper<'_> {
             Output::Log(_) => Stdio::piped(),
             Output::Inherited => Stdio::inherit(),
         };
-        let mut command = Command::new(&self.spec.program);
+        let mut command = Command::new(startable(&self.spec.program));
         command
             .args(&self.spec.arguments)
             .env(PARENT_VARIABLE, std::process::id().to_string())
@@ -212,14 +231,14 @@ impl Keeper<'_> {
     /// Tells the group, where the dead child could have had sessions in one.
     fn report(&self, token: ProcessToken, known: Acquaintance, past: &mut Past) {
         if known.contacts.is_some() {
-            past.contacts = known.contacts;
+            (past.contacts, past.tls) = (known.contacts, known.tls);
         }
-        let (Some(reporter), Some(contacts)) = (&self.reporter, &past.contacts) else { return };
+        let Some(contacts) = past.contacts.clone().filter(|_| self.options.report) else { return };
         let alone = contacts.peers.iter().all(|peer| *peer == contacts.own);
         if !known.has_token || alone {
             return;
         }
-        let (reporter, contacts) = (reporter.clone(), contacts.clone());
+        let reporter = Reporter::new(past.tls.clone().unwrap_or_else(Tls::off));
         let (orders, events) = (self.orders.clone(), self.events.clone());
         let name = self.spec.name.clone();
         past.reports.spawn(async move {

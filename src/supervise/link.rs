@@ -14,6 +14,7 @@
 //! ```text
 //!   child   connects
 //!   parent  {"token":{"token":"8f…","beat_ms":250}}    or   {"refused":{"why":"…"}}
+//!   child   {"tls":{"mode":"prefer","keys":{…}}}                             at every change
 //!   child   {"contacts":{"secret":"…","own":"h:1","peers":["h:2","h:3"]}}    at every change
 //!   child   "beat"                                      every beat_ms, from its executor
 //! ```
@@ -32,13 +33,14 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::Instant;
 
+use crate::tls::{Keys, Mode, Tls};
 use crate::types::ProcessToken;
 
 /// The variable in which a parent passes the name of its socket.
 pub const SOCKET_VARIABLE: &str = "BOTMESH__SUPERVISOR";
 
-/// Longest line; a peer list is far below.
-const LINE_MAX: u64 = 64 * 1024;
+/// Longest line; a peer list is far below, a file of authorities may be large.
+const LINE_MAX: u64 = 1 << 20;
 /// Connections of one child at a time.
 const TALKS_MAX: usize = 16;
 
@@ -80,6 +82,11 @@ pub(super) enum Answer {
 pub(super) enum Said {
     Contacts(Contacts),
     Beat,
+    /// How the contacts are spoken to; in clear where nothing was said.
+    Tls {
+        mode: Mode,
+        keys: Keys,
+    },
 }
 
 pub(super) fn address(name: &str) -> io::Result<SocketAddr> {
@@ -99,6 +106,7 @@ pub(super) struct Acquaintance {
     /// Whether it was given the token: only then does its death mean anything to the group.
     pub(super) has_token: bool,
     pub(super) contacts: Option<Contacts>,
+    pub(super) tls: Option<Tls>,
     /// Its last sign of life; none where it never gave one.
     pub(super) beat: Option<Instant>,
 }
@@ -190,6 +198,10 @@ async fn talk(mut stream: UnixStream, answer: Answer, known: &Mutex<Acquaintance
         match serde_json::from_slice(&line) {
             Ok(Said::Beat) => known.lock().beat = Some(Instant::now()),
             Ok(Said::Contacts(contacts)) => known.lock().contacts = Some(contacts),
+            Ok(Said::Tls { mode, keys }) => match Tls::new(mode, keys) {
+                Ok(tls) => known.lock().tls = Some(tls),
+                Err(error) => tracing::warn!(%error, "deaths are reported in clear"),
+            },
             // A newer program says more.
             Err(error) => tracing::debug!(%error, "a child said what is not understood"),
         }

@@ -43,8 +43,7 @@ use futures_util::future::join_all;
 use tokio::sync::{mpsc, watch};
 
 use children::Children;
-use keeper::Keeper;
-use report::Reporter;
+use keeper::ChildSupervisor;
 
 pub use attach::{Link, OrphanError, PARENT_VARIABLE, attach};
 pub use link::{Contacts, SOCKET_VARIABLE};
@@ -178,19 +177,14 @@ const WELL_AFTER: Duration = Duration::from_secs(10);
 /// Runs the children until ordered to stop, or until all have ended for good. Poll it on the main
 /// thread (see the module).
 pub async fn run(options: Options, orders: watch::Receiver<Order>, events: mpsc::Sender<Event>) {
-    let reporter = options.report.then(Reporter::new).transpose().unwrap_or_else(|why| {
-        tracing::warn!(why, "death reports are off");
-        None
-    });
     let children = Children::new();
     let keepers = options.children.iter().map(|spec| {
-        let keeper = Keeper {
+        let keeper = ChildSupervisor {
             spec,
             options: &options,
             children: &children,
             orders: orders.clone(),
             events: events.clone(),
-            reporter: reporter.clone(),
         };
         keeper.keep()
     });

@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use reqwest::{Client, StatusCode, redirect};
+use reqwest::StatusCode;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Order;
 use super::link::Contacts;
+use crate::tls::Tls;
+use crate::tls::client::{Client, Options, requests};
 use crate::types::ProcessToken;
 
 /// The path a death is reported to, on any cluster listener.
@@ -35,14 +37,8 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn new() -> Result<Self, String> {
-        // No proxy, no redirect: the cluster's own traffic goes where it is sent, or nowhere.
-        let http = Client::builder()
-            .no_proxy()
-            .redirect(redirect::Policy::none())
-            .connect_timeout(CONNECT)
-            .build();
-        http.map(|http| Self { http }).map_err(|error| format!("cannot make a client: {error}"))
+    pub(super) fn new(tls: Tls) -> Self {
+        Self { http: Client::new(tls, Options::new(CONNECT)) }
     }
 
     /// Tells until one has committed it; once only where this process itself is to stop.
@@ -81,15 +77,13 @@ impl Reporter {
     }
 
     async fn tell(&self, process: ProcessToken, peer: &str, secret: &str) -> Result<(), String> {
-        let answer = self
-            .http
+        let report = requests()
             .post(format!("http://{peer}{DEATH_PATH}"))
             .bearer_auth(secret)
             .timeout(ANSWER)
-            .json(&serde_json::json!({ "process": process.to_string() }))
-            .send()
-            .await;
-        let answer = answer.map_err(|error| format!("{peer}: {error}"))?;
+            .json(&serde_json::json!({ "process": process.to_string() }));
+        let answer = self.http.send(report).await;
+        let answer = answer.map_err(|error| format!("{peer}: {}", error.cause()))?;
         if answer.status() != StatusCode::OK {
             return Err(format!("{peer} answers {}", answer.status()));
         }
@@ -133,7 +127,7 @@ mod tests {
         let page =
             answering("HTTP/1.1 200 OK\r\ncontent-length: 6\r\nconnection: close\r\n\r\n<html>");
         let page = page.await;
-        let reporter = Reporter::new().unwrap();
+        let reporter = Reporter::new(Tls::off());
         let process: ProcessToken = "0123456789abcdef0123456789abcdef".parse().unwrap();
         assert!(reporter.tell(process, &page, "secret").await.is_err());
         let to = format!(

@@ -274,6 +274,9 @@ fn m5_supervisor_and_child_talk_as_in_the_released_version() {
     json::<link::Answer>(r#"{"refused":{"why":"w"}}"#);
     json::<link::Said>(r#"{"contacts":{"secret":"s","own":"h:1","peers":["h:2"]}}"#);
     json::<link::Said>(r#""beat""#);
+    json::<link::Said>(
+        r#"{"tls":{"mode":"require","keys":{"own":{"certificate":"c","key":"k","authorities":"a"}}}}"#,
+    );
     assert_eq!(link::SOCKET_VARIABLE, "BOTMESH__SUPERVISOR");
     assert_eq!(report::DEATH_PATH, "/cluster/declare-dead");
 }

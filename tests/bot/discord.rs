@@ -358,6 +358,21 @@ async fn d4_a_connection_that_ends_is_resumed_and_a_session_that_ends_is_told_of
     until("it answers", || api.sent_to(&channel(8)) == ["echo: after"]).await;
 }
 
+/// It may ask for another connection in the place of a greeting; the session is still where it was.
+#[tokio::test]
+async fn p1_td28_a_session_is_resumed_where_it_is_though_the_gateway_was_busy() {
+    let (hub, api) = (MemoryHub::new(), DiscordApi::start().await);
+    let _a = start(&hub, discord(&api), echo).await;
+    listens(&api).await;
+    let asked = api.asked_for_gateway();
+    api.busy_next();
+    api.to_all(&Err(4_000));
+    until("it resumes", || api.resumed().len() == 1).await;
+    api.says(7, "hi");
+    until("it answers", || api.sent_to(&channel(7)) == ["echo: hi"]).await;
+    assert_eq!(api.asked_for_gateway(), asked, "nobody was asked for another address");
+}
+
 #[tokio::test]
 async fn d4_a_connection_whose_heartbeats_are_not_answered_is_left_and_resumed() {
     let (hub, api) = (MemoryHub::new(), DiscordApi::start().await);
@@ -392,7 +407,7 @@ async fn d5_a_heartbeat_acknowledges_what_is_stored_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn d2_what_discord_refuses_is_told_apart_and_not_asked_for_in_a_loop() {
+async fn p1_td11_what_discord_refuses_is_told_apart_and_not_asked_for_in_a_loop() {
     for (code, wanted) in [(4_014, "MESSAGE_CONTENT"), (4_013, "intents"), (4_004, "link it again")]
     {
         let clock = ManualClock::new();

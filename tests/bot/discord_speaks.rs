@@ -191,6 +191,22 @@ async fn d4_an_interaction_is_acknowledged_in_time_and_answered_by_the_first_rep
 }
 
 #[tokio::test]
+async fn p1_td6_who_asks_where_the_bot_may_not_write_is_answered_all_the_same() {
+    let (hub, api) = (MemoryHub::new(), DiscordApi::start().await);
+    let _a = start(&hub, discord(&api), three).await;
+    listens(&api).await;
+    for user in [7, 8] {
+        api.hide_channel(&channel(user));
+    }
+    let command = api.asks(7, 2, &json!({ "id": "5", "name": "order" }));
+    let button = api.asks(8, 3, &json!({ "custom_id": "yes", "component_type": 2 }));
+    for asked in [command, button] {
+        until("all three are said", || api.interaction(&asked).answers.len() == 3).await;
+    }
+    assert_eq!(api.sent(), []);
+}
+
+#[tokio::test]
 async fn d4_an_interaction_is_answered_by_whichever_replica_replies_and_once() {
     let clock = ManualClock::new();
     let (hub, api) = (MemoryHub::with_clock(clock.clone()), DiscordApi::start().await);

@@ -170,6 +170,64 @@ async fn c9_a_poisonous_message_becomes_a_dead_letter_and_the_chat_goes_on() {
 }
 
 #[tokio::test]
+async fn q6_the_author_says_which_failures_are_tried_again() {
+    let mut bots = Bots::new();
+    let tries = Arc::new(AtomicU32::new(0));
+    let counted = tries.clone();
+    let a = bots.start(|bot: BotBuilder| {
+        bot.say_on_failure("That did not work.")
+            .retry_if(|error, attempt| attempt < 2 && !error.to_string().contains("hopeless"))
+            .on(Route::Any, async move |ctx| {
+                counted.fetch_add(1, Ordering::SeqCst);
+                match ctx.text() {
+                    "hi" => Ok(ctx.reply("hello").await?),
+                    text => Err(text.to_owned().into()),
+                }
+            })
+    });
+    let a = a.await;
+    let ann = a.provider.user("ann");
+    let clock = bots.clock.clone();
+    let running = tokio::spawn(async move {
+        loop {
+            clock.advance(Duration::from_millis(20));
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    });
+    ann.says("hopeless").await.hears("That did not work.").await;
+    assert_eq!(tries.load(Ordering::SeqCst), 1);
+    ann.says("broken").await.hears("That did not work.").await;
+    assert_eq!(tries.load(Ordering::SeqCst), 3);
+    ann.says("hi").await.hears("hello").await;
+    running.abort();
+    let dead = a.bot.store().dead_letters().await.unwrap();
+    let bodies = dead.iter().map(|letter| String::from_utf8_lossy(&letter.record.body));
+    let bodies: Vec<_> = bodies.collect();
+    assert!(bodies.len() == 2 && bodies[0].contains("hopeless"), "nothing is lost: {bodies:?}");
+}
+
+/// An attempt that failed has done nothing, also where it was the last.
+#[tokio::test]
+async fn q6_an_attempt_that_is_given_up_leaves_no_writes() {
+    let mut bots = Bots::new();
+    let a = bots.start(|bot: BotBuilder| {
+        bot.retry_if(|_, _| false)
+            .say_on_failure("That did not work.")
+            .on(Route::WithPerson, async |ctx| Ok(ctx.reply("a person reads this").await?))
+            .on("person", async |ctx| {
+                ctx.hand_to_person().await?;
+                ctx.reply("A person will answer.").await?;
+                Err("then the database was gone".into())
+            })
+            .on(Route::Any, async |ctx| Ok(ctx.reply("hello").await?))
+    });
+    let a = a.await;
+    let ann = a.provider.user("ann");
+    ann.says("person").await.hears("That did not work.").await;
+    ann.says("hi").await.hears("hello").await;
+}
+
+#[tokio::test]
 async fn g5_a_post_is_said_under_the_chats_turn() {
     let mut bots = Bots::new();
     let a = bots.start(demo::flows).await;
@@ -255,7 +313,8 @@ async fn c9_after_a_dead_letter_what_is_said_to_another_answer_is_heard() {
     ann.says("go").await.hears("What?").await.says("salt").await;
     for run in 1..=5 {
         until("it looks", || runs.load(Ordering::SeqCst) >= run).await;
-        bots.pass(Duration::from_secs(3)).await;
+        // The pauses between attempts grow.
+        bots.pass(Duration::from_secs(35)).await;
     }
     let dead = |event: &Event| matches!(event, Event::DeadLetter { .. }).then_some(());
     next_event(&mut events, dead).await;

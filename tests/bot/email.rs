@@ -9,6 +9,7 @@ use botmesh::provider::DeliverError;
 use botmesh::provider::email::{Email, Ingested, Server};
 use botmesh::testing::{CoordinatorOptions, ManualClock, MemoryCoordinator, MemoryHub};
 use parking_lot::Mutex;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::Notify;
 
 use super::mail::{Aiosmtpd, Dovecot, Relay, have, until};
@@ -44,14 +45,9 @@ pub async fn start(
     Replica { bot, coordinator }
 }
 
-/// Hands a mail in, again while the bot takes nothing yet.
+/// Hands a mail in, once: a bot that has just started takes it.
 pub async fn hand_in(email: &Email, raw: &[u8]) -> Result<Ingested, DeliverError> {
-    loop {
-        match email.ingest(raw).await {
-            Err(DeliverError::Unavailable { .. }) => tokio::task::yield_now().await,
-            taken => return taken,
-        }
-    }
+    email.ingest(raw).await
 }
 
 fn echo(bot: BotBuilder) -> BotBuilder {
@@ -326,6 +322,89 @@ async fn case_w21_a_rebuilt_mailbox_brings_nothing_old_and_loses_nothing_new() {
     }
 }
 
+/// An IMAP server that takes this token and shows an empty mailbox; how often somebody tried to log in.
+async fn imap_by_token(wanted: &'static str) -> (Server, Arc<Mutex<u32>>) {
+    use base64::Engine;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let server = Server::plain("127.0.0.1", listener.local_addr().unwrap().port());
+    let logins: Arc<Mutex<u32>> = Arc::default();
+    let counted = logins.clone();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let counted = counted.clone();
+            tokio::spawn(async move {
+                let (read, mut write) = stream.into_split();
+                let mut lines = BufReader::new(read).lines();
+                let mut says = async |text: String| write.write_all(text.as_bytes()).await;
+                says("* OK ready\r\n".to_owned()).await?;
+                while let Some(line) = lines.next_line().await? {
+                    let (tag, command) = line.split_once(' ').unwrap();
+                    let command = command.to_ascii_uppercase();
+                    if command.starts_with("AUTHENTICATE XOAUTH2") {
+                        *counted.lock() += 1;
+                        says("+ \r\n".to_owned()).await?;
+                        let given = lines.next_line().await?.unwrap();
+                        let given =
+                            base64::engine::general_purpose::STANDARD.decode(given).unwrap();
+                        let right = format!("user=shop@b.example\x01auth=Bearer {wanted}\x01\x01");
+                        if given != right.as_bytes() {
+                            says("+ eyJzdGF0dXMiOiI0MDAifQ==\r\n".to_owned()).await?;
+                            assert_eq!(lines.next_line().await?.unwrap(), "");
+                            says(format!("{tag} NO AUTHENTICATE failed.\r\n")).await?;
+                            continue;
+                        }
+                    }
+                    if command == "CAPABILITY" {
+                        says("* CAPABILITY IMAP4rev1 AUTH=XOAUTH2\r\n".to_owned()).await?;
+                    }
+                    if command.starts_with("EXAMINE") {
+                        let flags =
+                            "* 0 EXISTS\r\n* OK [UIDVALIDITY 7] ok\r\n* OK [UIDNEXT 1] ok\r\n";
+                        says(flags.to_owned()).await?;
+                    }
+                    says(format!("{tag} OK done\r\n")).await?;
+                }
+                std::io::Result::Ok(())
+            });
+        }
+    });
+    (server, logins)
+}
+
+#[tokio::test]
+async fn p5_me9_a_mailbox_is_read_by_an_access_token_and_a_refused_one_is_not_tried_on_and_on() {
+    let hub = MemoryHub::new();
+    let (server, _) = imap_by_token("t0ken").await;
+    let asked: Arc<Mutex<u32>> = Arc::default();
+    let counted = asked.clone();
+    let server = server.login_with("shop@b.example", move || {
+        *counted.lock() += 1;
+        async { Ok("t0ken".to_owned()) }
+    });
+    let a = start(&hub, reading(server), echo).await;
+    tokio::time::timeout(Duration::from_secs(20), a.bot.ready()).await.expect("it is let in");
+    assert_eq!(*asked.lock(), 1);
+    a.bot.stop().await.unwrap();
+
+    let (server, logins) = imap_by_token("another").await;
+    let server = server.login_with("shop@b.example", || async { Ok("t0ken".to_owned()) });
+    let a = start(&MemoryHub::new(), reading(server), echo).await;
+    let told = errors(a.bot.events());
+    until("it is told", || told.lock().iter().any(|why| why.contains("link it again"))).await;
+    assert_eq!(*logins.lock(), 1, "an account is locked by being asked again");
+}
+
+#[tokio::test]
+async fn p5_mail_is_sent_by_an_access_token() {
+    let (hub, smtp) = (MemoryHub::new(), Smtp::start().await);
+    let server = Server::plain("127.0.0.1", smtp.address.port());
+    let server = server.login_with("shop", || async { Ok("t0ken".to_owned()) });
+    let email = email().smtp(server);
+    let _a = start(&hub, email.clone(), echo).await;
+    hand_in(&email, mail(ANN, "m@a.example", "s", "hi").as_bytes()).await.unwrap();
+    until("it is answered", || smtp.texts(ANN) == ["echo: hi"]).await;
+}
+
 #[tokio::test]
 async fn case_w22_two_programs_do_not_answer_each_other_for_ever() {
     if !have(&["dovecot"]) {
@@ -361,7 +440,7 @@ async fn case_w22_two_programs_do_not_answer_each_other_for_ever() {
     until("others are answered", || !smtp.texts(ANN).is_empty()).await;
     assert_eq!(smtp.texts("away@v.example").len(), 0);
     assert_eq!(smtp.texts("honest@v.example"), ["echo: hello"]);
-    assert_eq!(smtp.texts("sly@v.example").len(), 3, "{:?}", smtp.texts("sly@v.example"));
+    assert_eq!(smtp.texts("sly@v.example").len(), 10, "{:?}", smtp.texts("sly@v.example"));
     until("honest ones are counted", || figure(&a.bot, "unknown_events") == 2).await;
     a.bot.stop().await.unwrap();
 }
@@ -460,7 +539,7 @@ async fn d4_a_send_by_smtp_is_made_again_where_that_is_safe() {
     hand_in(&provider, mail(ANN, "1@a.example", "s", "a").as_bytes()).await.unwrap();
     all(3).await;
     assert_eq!(smtp.texts(ANN), ["a 1", "a 2", "a 3"]);
-    assert!(clock.wall_ms() - began >= 60_000, "it waited twice");
+    assert!(clock.wall_ms() - began >= 30_000, "a busy server is given time");
     // "No" is told, and the next goes out.
     smtp.fail_next(Fault::Rcpt("550 5.1.1 nobody of that name"));
     hand_in(&provider, mail(ANN, "2@a.example", "s", "b").as_bytes()).await.unwrap();

@@ -227,7 +227,10 @@ async fn c6_a_changed_flow_never_resumes_at_the_wrong_step() {
         let b = bots.start_with(release, forward).await;
         let mut events = b.bot.events();
         a.provider.user("ann").says("order").await.hears("What?").await;
-        b.provider.user("ann").says("tea").await.hears("echo: tea").await;
+        // As long as one lives that knows it, it goes on there.
+        b.provider.user("ann").says("tea").await.hears("How many?").await;
+        a.bot.stop().await.unwrap();
+        b.provider.user("ann").says("3").await.hears("echo: 3").await;
         let outcome = next_outcome(&mut events).await;
         assert_eq!(outcome, HandoverOutcome::Dropped(Interruption::Changed), "{what}");
     }
@@ -510,6 +513,7 @@ async fn c12_a_persistent_flow_whose_steps_changed_goes_on_at_the_step_of_the_sa
     let ann = a.provider.user("ann");
     plant(&a.bot, &ann, OLD).await;
     ann.says("3").await.hears("3 × tea, in the middle").await;
+    a.bot.stop().await.unwrap();
     let b = bots.start(|bot| with_order(bot, Flow::new(ORDER, gone).persistent())).await;
     let mut events = b.bot.events();
     let bob = b.provider.user("bob");

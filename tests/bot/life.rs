@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use botmesh::bot::{Bot, BotBuilder, BotError, Route};
+use botmesh::bot::{Bot, BotBuilder, BotError, Coordination, Route};
 use botmesh::cli::demo;
 use botmesh::provider::DeliverError;
-use botmesh::testing::ScriptedProvider;
+use botmesh::testing::{MemoryHub, ScriptedProvider};
 use botmesh::types::{ChatKey, Message};
 use tokio::sync::Semaphore;
 
@@ -127,4 +127,18 @@ async fn a1_a_closure_may_own_what_it_captured() {
     ann.says("/greet you").await.hears("hello, you").await;
     ann.says("/greet  all of you").await.hears("hello, all of you").await;
     bot.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn q8_a_time_of_zero_is_refused_by_its_name() {
+    let zero = std::time::Duration::ZERO;
+    let store = MemoryHub::new().store(MemoryHub::default_prefix());
+    let coordination = Coordination::new(store.coordinator(Default::default()));
+    let coordination = coordination.turn_wait(zero).settle(zero).stop_within(zero);
+    let bot = demo::flows(Bot::builder()).provider(ScriptedProvider::new("x")).store(store);
+    let built = bot.coordination(coordination).conversation_timeout(zero).build().await;
+    let refused = built.unwrap_err().to_string();
+    for option in ["turn_wait", "settle", "stop_within", "conversation_timeout"] {
+        assert!(refused.contains(option), "{refused}");
+    }
 }

@@ -1,7 +1,7 @@
 //! What a bot says besides text, as each platform gets it, and what users send.
 
 use botmesh::bot::{BotBuilder, PostError, Route};
-use botmesh::content::{Kind, Platform, Section, Way};
+use botmesh::content::{Kind, Platform, Section, Support};
 use botmesh::provider::discord::Discord;
 use botmesh::provider::email::Email;
 use botmesh::provider::meta::Meta;
@@ -41,10 +41,10 @@ fn o2_the_manual_says_what_each_platform_does_with_each_kind() {
     ];
     let page = include_str!("../../docs/guide/messages.md");
     for kind in Kind::ALL {
-        let way = |platform: &Platform| match platform.way(kind) {
-            Some(Way::Native) => "yes",
-            Some(Way::AsButtons) => "as buttons",
-            Some(Way::LeftOut) => "left out",
+        let way = |platform: &Platform| match platform.support(kind) {
+            Some(Support::Native) => "yes",
+            Some(Support::AsButtons) => "as buttons",
+            Some(Support::LeftOut) => "left out",
             None => "its text",
             _ => "as text",
         };
@@ -52,10 +52,20 @@ fn o2_the_manual_says_what_each_platform_does_with_each_kind() {
         let row = format!("| {kind} | {} |", cells.join(" | "));
         assert!(page.contains(&row), "docs/guide/messages.md lacks this row:\n{row}");
     }
+    for kind in &Kind::ALL[2..8] {
+        let most = |platform: &Platform| match platform.file_max(*kind) {
+            Some(bytes) if bytes < 1 << 20 => "0.5".to_owned(),
+            Some(bytes) => (bytes.min(botmesh::store::BLOB_BYTES_MAX as u64) >> 20).to_string(),
+            None => "–".to_owned(),
+        };
+        let cells: Vec<String> = platforms.iter().map(most).collect();
+        let row = format!("| {kind} | {} |", cells.join(" | "));
+        assert!(page.contains(&row), "docs/guide/messages.md lacks this row:\n{row}");
+    }
 }
 
 /// One of each kind, in the order of [`Kind::ALL`].
-fn everything() -> Vec<Content> {
+pub fn everything() -> Vec<Content> {
     let url = |name: &str| format!("https://shop.example/{name}");
     let drinks = Section::new("Drinks", ["Tea", "Coffee"]);
     vec![
@@ -138,7 +148,7 @@ async fn o1_whatsapp_gets_each_kind_as_it_has_it() {
         "text",
     ];
     assert_eq!(kinds, wanted);
-    assert_eq!(bodies[1]["text"]["body"], "*bold* *user*");
+    assert_eq!(bodies[1]["text"]["body"], "*bold* ∗user∗");
     assert_eq!(
         bodies[2]["image"],
         json!({ "link": "https://shop.example/p.png", "caption": "photo" })
@@ -331,4 +341,52 @@ async fn o8_what_is_posted_under_a_key_is_said_once() {
     a.bot.handle().post_once("order-8", ann.chat(), "This one, too.").await.unwrap();
     ann.hears("It is on its way.").await.hears("This one, too.").await;
     assert_eq!(ann.heard().len(), 2);
+}
+
+/// What has to be left of [`everything`] where a platform shows nothing but text.
+pub fn assert_all_as_text(texts: &[String]) {
+    let kept = "text <b>|bold|/p.png|/v.mp4|/a.mp3|/v.ogg|/d.pdf|/s.webp|Ring 1|+43 1|2. No|\
+                https://shop.example/|2. Coffee|template|quote|native";
+    assert_eq!(texts.len(), everything().len(), "{texts:?}");
+    for (text, kept) in texts.iter().zip(kept.split('|')) {
+        assert!(text.contains(kept), "{kept:?} is not in {text:?}");
+    }
+}
+
+#[tokio::test]
+async fn o2_a_mail_shows_each_kind_as_text() {
+    let (hub, smtp) = (MemoryHub::new(), super::smtp::Smtp::start().await);
+    let a = super::email::start(&hub, super::email::email().smtp(smtp.server()), nothing).await;
+    for (n, content) in everything().into_iter().enumerate() {
+        a.bot.handle().post(&ChatKey::new("mail", "ann@a.example"), content).await.unwrap();
+        until("it is sent", || smtp.taken().len() > n).await;
+    }
+    let parser = mail_parser::MessageParser::default();
+    let text = |raw: &str| parser.parse(raw).unwrap().body_text(0).unwrap().into_owned();
+    assert_all_as_text(&smtp.taken().iter().map(|mail| text(&mail.raw)).collect::<Vec<_>>());
+    a.bot.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn q3_an_unknown_template_and_a_file_that_the_platform_cannot_load_are_kept() {
+    let (hub, graph) = (MemoryHub::new(), GraphApi::start().await);
+    let bot = start(&hub, whatsapp(&graph), nothing).await;
+    let (handle, chat) = (bot.handle(), ChatKey::new("wa", format!("{ACCOUNT}/491")));
+    let mut events = bot.events();
+    for (content, status, code, said) in [
+        (Content::template("none", "en"), 404, 132_001, "Template name does not exist"),
+        (Content::photo("https://shop.example/none.png"), 400, 131_053, "Media upload error"),
+    ] {
+        graph.fail_next(status, json!({ "code": code, "message": said }), None);
+        handle.post(&chat, content).await.unwrap();
+        let told = super::support::next_event(&mut events, |event| match event {
+            botmesh::bot::Event::Undelivered { why, .. } => Some(why.clone()),
+            _ => None,
+        });
+        assert!(told.await.contains(said));
+    }
+    handle.post(&chat, "next").await.unwrap();
+    until("the chat goes on", || graph.calls().len() == 1).await;
+    assert_eq!(handle.undelivered().await.unwrap().len(), 2);
+    bot.stop().await.unwrap();
 }

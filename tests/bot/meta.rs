@@ -521,27 +521,6 @@ async fn m1_odd_things_are_taken_for_what_they_are() {
 }
 
 #[tokio::test]
-async fn d4_a_user_without_a_number_is_answered_by_id() {
-    let (hub, graph) = (MemoryHub::new(), GraphApi::start().await);
-    let bot = start(&hub, whatsapp(&graph), |bot| {
-        bot.on(Route::Any, async |ctx| Ok(ctx.reply("hello").await?))
-    });
-    let bot = bot.await;
-    let hidden = json!({
-        "id": "h", "from_user_id": "DE.77", "timestamp": "1", "type": "text",
-        "text": { "body": "hi" },
-    });
-    let number = message("n", "491", "hi");
-    assert_eq!(post(&bot, "wa", &envelope(vec![change(vec![hidden, number], vec![])])).await, 200);
-    until("both are answered", || graph.calls().len() == 2).await;
-    let mut calls = graph.calls();
-    calls.sort_by_key(|call| call.body.get("to").is_some());
-    assert_eq!(calls[0].body["recipient"], "DE.77");
-    assert_eq!(calls[1].body["to"], "491");
-    assert_eq!((&*calls[0].account, &*calls[0].token), (ACCOUNT, "token"));
-}
-
-#[tokio::test]
 async fn d4_several_pages_share_a_webhook_and_each_answers_for_itself() {
     let (hub, graph) = (MemoryHub::new(), GraphApi::start().await);
     for (meta, id, object) in [

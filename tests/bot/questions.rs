@@ -2,9 +2,10 @@
 
 use botmesh::bot::{BotBuilder, Convo, Flow, FlowId, Next, Result, Route};
 use botmesh::content::{Choice, File, Location, MediaKind, Received};
+use botmesh::testing::ScriptedUser;
 use botmesh::{Content, steps};
 
-use super::support::Bots;
+use super::support::{Bots, until};
 
 steps! { enum At { Name, Drink, Photo, Where, Sure } }
 
@@ -123,4 +124,87 @@ async fn o7_who_writes_for_the_first_time_is_greeted_once() {
     b.provider.user("ann").says("hi").await;
     b.provider.user("ben").says("hi").await.hears("Welcome!").await;
     b.provider.user("ann").hears("Again?").await;
+}
+
+steps! { enum Form { Name, Guests, Drinks, Check, Done } }
+const FORM: FlowId<(String, u32, Vec<String>)> = FlowId::new("form");
+
+async fn form(at: Form, c: &mut Convo<(String, u32, Vec<String>)>) -> Result<Next<Form>> {
+    match at {
+        Form::Name => {
+            c.state.0 = c.ask("Name?").await?;
+            c.next()
+        }
+        Form::Guests => {
+            c.state.1 = c.ask("Guests?").parse("A number.").await?;
+            c.next()
+        }
+        Form::Drinks => {
+            let drink = c.ask("Drink?").await?;
+            c.state.2.push(drink);
+            c.next()
+        }
+        Form::Check => {
+            let (name, guests, drinks) = &c.state;
+            let summary = format!("{name}, {guests}, {}?", drinks.join("+"));
+            c.review(summary, [("Name", Form::Name), ("Guests", Form::Guests)]).await
+        }
+        Form::Done => {
+            c.say("Booked.").await?;
+            c.end()
+        }
+    }
+}
+
+/// Says something at a replica that was not there before; the next thing that is heard.
+async fn answered(user: &ScriptedUser, text: &str) -> String {
+    let heard = user.heard().len();
+    user.says(text).await;
+    until("it is answered", || user.heard().len() > heard).await;
+    user.heard()[heard].text.clone()
+}
+
+fn forms(bot: BotBuilder) -> BotBuilder {
+    let flow = Flow::new(FORM, form).persistent().back_on("back").back_on("zurück");
+    bot.flow(flow).on("form", async |ctx| Ok(ctx.enter(FORM, Default::default()).await?))
+}
+
+#[tokio::test]
+async fn o6_a_user_goes_back_and_the_step_has_the_state_that_it_had() {
+    let mut bots = Bots::new();
+    let a = bots.start(forms).await;
+    let ann = a.provider.user("ann");
+    ann.says("form").await.hears("Name?").await;
+    ann.says("Back").await.hears("Name?").await; // there is nothing before it
+    ann.says("Ann").await.hears("Guests?").await.says("4").await.hears("Drink?").await;
+    ann.says("tea").await.hears("Ann, 4, tea?").await;
+    ann.says("Zuruck").await.hears("Drink?").await.says("BACK ").await.hears("Guests?").await;
+    // Another replica goes back, too, from what is stored.
+    let b = bots.start(forms).await;
+    bots.kill(a).await;
+    let ann = b.provider.user("ann");
+    assert_eq!(answered(&ann, "back").await, "Name?");
+    for text in ["Eve", "2", "mate"] {
+        answered(&ann, text).await;
+    }
+    assert_eq!(ann.heard().last().unwrap().text, "Eve, 2, mate?", "one drink, not two");
+}
+
+#[tokio::test]
+async fn o6_a_form_is_shown_and_corrected_until_it_is_right() {
+    let mut bots = Bots::new();
+    let a = bots.start(forms).await;
+    let ann = a.provider.user("ann");
+    ann.says("form").await.hears("Name?").await.says("Ann").await.hears("Guests?").await;
+    ann.says("4").await.hears("Drink?").await.says("tea").await.hears("Ann, 4, tea?").await;
+    ann.taps("Guests").await.hears("Guests?").await.says("5").await.hears("Ann, 5, tea?").await;
+    ann.says("what?").await.hears("Ann, 5, tea?").await;
+    ann.says("name").await.hears("Name?").await.says("back").await.hears("Ann, 5, tea?").await;
+    ann.says("2").await.hears("Name?").await;
+    // The correction returns there at another replica, too.
+    let b = bots.start(forms).await;
+    a.bot.stop().await.unwrap();
+    let ann = b.provider.user("ann");
+    assert_eq!(answered(&ann, "Eve").await, "Eve, 5, tea?");
+    assert_eq!(answered(&ann, "yes").await, "Booked.");
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
-use botmesh::bot::{Bot, Coordination, Event, Route};
+use botmesh::bot::{Bot, BotBuilder, Coordination, Event, Route};
 use botmesh::clock::{BootInstant, Clock, ManualClock};
 use botmesh::coordinator::Coordinator;
 use botmesh::provider::webhook::WebhookProvider;
@@ -22,7 +22,7 @@ use super::email::{email, hand_in};
 use super::graph_api::GraphApi;
 use super::meta;
 use super::smtp::{Fault, Smtp, mail};
-use super::support::{next_event, until};
+use super::support::{Bots, next_event, until};
 
 const LEASES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(15)];
 
@@ -89,7 +89,7 @@ impl Replica {
 }
 
 #[tokio::test]
-async fn q2_a_mail_server_that_needs_longer_than_a_lease_gets_one_mail() {
+async fn q2_me1_a_mail_server_that_needs_longer_than_a_lease_gets_one_mail() {
     for lease in LEASES {
         let smtp = Smtp::start().await;
         let email = email().smtp(smtp.server());
@@ -260,4 +260,47 @@ async fn report_p3_a_success_that_names_no_message_is_not_taken_for_one() {
     next_event(&mut events, unknown).await;
     until("both go out", || graph.texts().len() >= 2).await;
     assert_eq!(graph.texts(), ["one", "two"]);
+}
+
+#[tokio::test]
+async fn q3_a_reply_that_is_refused_is_kept_and_sent_again_on_demand() {
+    let mut bots = Bots::new();
+    let echo = |bot: BotBuilder| {
+        bot.on(Route::Any, async |ctx| Ok(ctx.reply(ctx.text().to_owned()).await?))
+    };
+    let a = bots.start(echo).await;
+    let (ann, mut events) = (a.provider.user("ann"), a.bot.events());
+    a.provider.fail_next([SendError::Refused { why: "she has blocked the bot".to_owned() }]);
+    ann.says("one").await;
+    let told = next_event(&mut events, |event| match event {
+        Event::Undelivered { key, why, .. } => Some((key.clone(), why.clone())),
+        _ => None,
+    });
+    let (key, why) = told.await;
+    assert!(key == "x:ann" && why.contains("blocked"), "{key}: {why}");
+    // What is behind it goes on.
+    ann.says("two").await.hears("two").await;
+    let handle = a.bot.handle();
+    let kept = handle.undelivered().await.unwrap();
+    assert_eq!((kept.len(), &*kept[0].content.text, kept[0].chat.to_string()), (1, "one", key));
+    assert!(handle.redeliver(&kept[0].id).await.unwrap());
+    ann.hears("one").await;
+    assert!(!handle.redeliver(&kept[0].id).await.unwrap(), "it is gone");
+    assert!(handle.undelivered().await.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn q3_a_reply_that_is_put_off_for_a_day_is_kept() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    let provider = botmesh::testing::ScriptedProvider::new("x");
+    let Replica { bot, clock, .. } = Replica::start(HOUR, provider.clone()).await;
+    provider.fail_next((0..100).map(|_| SendError::RateLimited { retry_after: HOUR }));
+    bot.handle().post(&ChatKey::new("x", "ann"), "one").await.unwrap();
+    let began = clock.now();
+    while bot.handle().undelivered().await.unwrap().is_empty() {
+        assert!(clock.now() - began < 30 * HOUR, "it is still tried");
+        clock.advance(HOUR / 60);
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    assert!(clock.now() - began >= 24 * HOUR);
 }

@@ -3,17 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use botmesh::bot::{Bot, BotBuilder, Coordination, Event, Route};
+use botmesh::bot::{
+    Bot, BotBuilder, Convo, Coordination, Event, Events, Flow, FlowId, Next, Result, Route,
+};
 use botmesh::clock::Clock;
+use botmesh::group::Limits;
 use botmesh::provider::telegram::Telegram;
 use botmesh::provider::{Secret, WebhookRequest};
+use botmesh::steps;
 use botmesh::testing::{CoordinatorOptions, ManualClock, MemoryCoordinator, MemoryHub};
 use botmesh::types::ChatKey;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use teloxide_core::Bot as Client;
 use teloxide_core::prelude::Requester;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use super::bot_api::{BotApi, TOKEN, message};
 use super::support::{PAST_LEASE, PATIENCE, next_event, until};
@@ -105,7 +109,7 @@ async fn d5_the_offset_moves_with_the_journal_and_another_replica_goes_on_there(
 }
 
 #[tokio::test]
-async fn case_w9_a_poller_whose_predecessor_still_polls_is_not_ready_and_polls_soon_after() {
+async fn case_w9_a_poller_whose_predecessor_still_polls_takes_over_at_once() {
     let (hub, api) = (MemoryHub::new(), BotApi::start().await);
     // The old one's question is open, as a frozen process leaves it.
     let old = reqwest::Client::new()
@@ -115,13 +119,9 @@ async fn case_w9_a_poller_whose_predecessor_still_polls_is_not_ready_and_polls_s
     let old = tokio::spawn(old);
     polls(&api).await;
     let a = start(&hub, polling(&api), echo).await;
-    until("it is told of the conflict", || api.conflicts() >= 2).await;
-    let ready = tokio::time::timeout(Duration::from_millis(1), a.bot.ready()).await;
-    assert!(ready.is_err(), "never ready but deaf");
-    old.abort();
-    let began = std::time::Instant::now();
     tokio::time::timeout(PATIENCE, a.bot.ready()).await.expect("it is ready");
-    assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+    let ended = old.await.unwrap().unwrap();
+    assert_eq!((ended.status().as_u16(), api.conflicts()), (409, 1), "the older one is ended");
     api.says(7, "hi");
     until("it answers", || api.sent_to(7) == ["echo: hi"]).await;
 }
@@ -130,15 +130,9 @@ async fn case_w9_a_poller_whose_predecessor_still_polls_is_not_ready_and_polls_s
 async fn d2_a_poller_that_never_gets_through_steps_down() {
     let clock = ManualClock::new();
     let (hub, api) = (MemoryHub::with_clock(clock.clone()), BotApi::start().await);
-    let old = reqwest::Client::new()
-        .post(format!("{}/bot{TOKEN}/getUpdates", api.url))
-        .json(&json!({ "timeout": 600 }))
-        .send();
-    let old = tokio::spawn(old);
-    polls(&api).await;
+    api.down(true);
     let a = start(&hub, polling(&api), echo).await;
     let mut events = a.bot.events();
-    until("it is told of the conflict", || api.conflicts() >= 1).await;
     let down = next_event(&mut events, |event| match event {
         Event::LeaseLost { key, reason } if key == "provider:tg" => Some(*reason),
         _ => None,
@@ -153,7 +147,160 @@ async fn d2_a_poller_that_never_gets_through_steps_down() {
         reason = down => assert_eq!(reason, botmesh::coordinator::LostReason::SteppedDown),
         () = passing => {}
     }
-    old.abort();
+}
+
+/// Waits for an error that says this.
+async fn told(events: &mut Events, wanted: &str) -> String {
+    next_event(events, |event| match event {
+        Event::Error { error, .. } => Some(error.to_string()).filter(|said| said.contains(wanted)),
+        _ => None,
+    })
+    .await
+}
+
+#[tokio::test]
+async fn p1_td15_another_program_with_the_same_token_is_told_as_an_error() {
+    let (hub, api) = (MemoryHub::new(), BotApi::start().await);
+    let a = start(&hub, polling(&api), echo).await;
+    let mut events = a.bot.events();
+    let url = format!("{}/bot{TOKEN}/getUpdates", api.url);
+    let rival = tokio::spawn(async move {
+        let client = reqwest::Client::new();
+        loop {
+            let _ = client.post(&url).json(&json!({ "timeout": 20 })).send().await;
+        }
+    });
+    let said = told(&mut events, "polls with this token").await;
+    assert!(said.contains("give it a bot of its own"), "{said}");
+    rival.abort();
+    api.says(7, "hi");
+    until("it goes on", || api.sent_to(7) == ["echo: hi"]).await;
+}
+
+#[tokio::test]
+async fn p1_td18_a_webhook_that_telegram_cannot_reach_is_told_of_and_one_that_is_gone_is_set_again()
+{
+    let (hub, api) = (MemoryHub::new(), BotApi::start().await);
+    let url = "https://bot.example/webhooks/tg";
+    let provider = polling(&api).poll_seconds(1).webhook(url, Secret::new("s"));
+    let a = start(&hub, provider, echo).await;
+    let mut events = a.bot.events();
+    until("it is set", || api.webhook().is_some()).await;
+    api.webhook_failed(1_700_000_000, "SSL error {certificate verify failed}");
+    let said = told(&mut events, "cannot deliver to the webhook").await;
+    assert!(said.contains("certificate verify failed"), "{said}");
+    api.drop_webhook();
+    told(&mut events, "it is set again").await;
+    until("it is set again", || api.webhook().is_some_and(|set| set["url"] == url)).await;
+}
+
+/// Telegram is told of all updates before a point at once, so what one chat has no room for is kept.
+#[tokio::test]
+async fn p1_td17_who_writes_more_than_a_chat_holds_is_heard_later_and_keeps_nobody_waiting() {
+    const SAID: usize = 100;
+    let limits = Limits { tickets_per_queue_max: 10, ..Limits::default() };
+    let (hub, api) = (MemoryHub::with_limits(limits), BotApi::start().await);
+    let (heard, gate) = (Arc::new(Mutex::new(Vec::new())), Arc::new(Semaphore::new(0)));
+    let make = |bot: BotBuilder| {
+        let (heard, gate) = (heard.clone(), gate.clone());
+        bot.on(Route::Any, async move |ctx| {
+            if ctx.chat().chat == "7" {
+                gate.acquire().await?.forget();
+                heard.lock().push(ctx.text().to_owned());
+                return Ok(());
+            }
+            Ok(ctx.reply("heard").await?)
+        })
+    };
+    let a = start(&hub, polling(&api), &make).await;
+    let mut events = a.bot.events();
+    let all: Vec<String> = (0..SAID).map(|n| n.to_string()).collect();
+    for text in &all[..SAID - 10] {
+        api.says(7, text);
+    }
+    api.says(8, "hi");
+    until("the other is heard", || api.sent_to(8) == ["heard"]).await;
+    told(&mut events, "it is kept, and handled after them").await;
+    // The rest comes while the others are on their way, and to a replica that takes over.
+    gate.add_permits(SAID / 2);
+    until("half of it is handled", || heard.lock().len() == SAID / 2).await;
+    a.bot.stop().await.unwrap();
+    let _b = start(&hub, polling(&api), &make).await;
+    for text in &all[SAID - 10..] {
+        api.says(7, text);
+    }
+    gate.add_permits(SAID);
+    until("all is handled", || heard.lock().len() >= SAID).await;
+    assert_eq!(*heard.lock(), all, "in its order, once");
+}
+
+#[tokio::test]
+async fn p2_td22_further_pictures_of_an_album_answer_no_other_question() {
+    const FORM: FlowId<String> = FlowId::new("form");
+    steps! { enum At { Picture, Name } }
+    async fn form(at: At, c: &mut Convo<String>) -> Result<Next<At>> {
+        match at {
+            At::Picture => c.state = c.ask_media("A picture?").await?.id,
+            At::Name => {
+                let name = c.ask_media("And of the receipt?").await?.id;
+                c.say(format!("{} {name}", c.state)).await?;
+            }
+        }
+        c.next()
+    }
+    let (hub, api) = (MemoryHub::new(), BotApi::start().await);
+    let make = |bot: BotBuilder| {
+        bot.flow(Flow::new(FORM, form))
+            .on(Route::command("form"), async |ctx| Ok(ctx.enter(FORM, String::new()).await?))
+    };
+    let _a = start(&hub, polling(&api), make).await;
+    let picture = |id: &str, album: Option<&str>| {
+        let mut message = message(7, "");
+        message.as_object_mut().unwrap().remove("text");
+        message["photo"] = json!([{ "file_id": id }]);
+        message["media_group_id"] = album.into();
+        api.update("message", message)
+    };
+    api.says(7, "/form");
+    until("it asks", || api.sent_to(7).len() == 1).await;
+    for id in ["one", "two", "three"] {
+        picture(id, Some("album"));
+    }
+    until("it asks on", || api.sent_to(7).len() == 2).await;
+    picture("receipt", None);
+    until("it is done", || api.sent_to(7).len() == 3).await;
+    assert_eq!(api.sent_to(7)[2], "one receipt");
+}
+
+#[tokio::test]
+async fn p4_td4_in_a_group_a_question_asks_for_a_reply() {
+    const TEA: FlowId<()> = FlowId::new("tea");
+    steps! { enum At { Which } }
+    async fn tea(_: At, c: &mut Convo<()>) -> Result<Next<At>> {
+        let tea = c.ask("Which tea?").await?;
+        c.say(format!("{tea} it is.")).await?;
+        c.end()
+    }
+    let (hub, api) = (MemoryHub::new(), BotApi::start().await);
+    let make = |bot: BotBuilder| {
+        bot.flow(Flow::new(TEA, tea))
+            .on(Route::command("tea"), async |ctx| Ok(ctx.enter(TEA, ()).await?))
+    };
+    let _a = start(&hub, polling(&api), make).await;
+    let said = |chat: Value, id: u32, text: &str| json!({ "message_id": id, "date": 1, "chat": chat, "text": text, "from": { "id": 9, "is_bot": false } });
+    let group = json!({ "id": -7, "type": "group" });
+    api.update("message", said(group.clone(), 41, "/tea@test_bot"));
+    until("it asks", || api.sent_to(-7) == ["Which tea?"]).await;
+    api.update("message", said(group, 42, "green"));
+    until("it goes on", || api.sent_to(-7).len() == 2).await;
+    api.update("message", said(json!({ "id": 9, "type": "private" }), 43, "/tea"));
+    until("it asks in private", || api.sent_to(9).len() == 1).await;
+    let calls = api.calls();
+    let (question, answer, private) = (&calls[0].1, &calls[1].1, &calls[2].1);
+    let wanted = json!({ "force_reply": true, "selective": true });
+    assert_eq!(question["reply_markup"], wanted);
+    assert_eq!(question["reply_parameters"]["message_id"], 41);
+    assert!(answer["reply_markup"].is_null() && private["reply_markup"].is_null());
 }
 
 #[tokio::test]
@@ -256,7 +403,7 @@ async fn d4_updates_are_taken_for_what_they_are() {
             Ok(())
         })
     };
-    let a = start(&hub, hooked(&api), make).await;
+    let a = start(&hub, hooked(&api).channel_posts(), make).await;
     let mut events = a.bot.events();
     let group = json!({ "id": -5, "type": "group", "title": "g" });
     let in_group = |from: i64, mut rest: Value| {

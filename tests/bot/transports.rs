@@ -16,6 +16,7 @@ use botmesh::provider::{
 use botmesh::testing::{CoordinatorOptions, ManualClock, MemoryCoordinator, MemoryHub};
 use botmesh::types::{ChatKey, Message};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::support::{Bots, Replica, next_event, until};
 
@@ -133,6 +134,8 @@ async fn d3_a_standby_is_not_ready_and_sends_nothing() {
 #[derive(Clone, Default)]
 struct Stash {
     links: Arc<Mutex<Vec<Link>>>,
+    /// The account is refused, once.
+    refuses: Arc<Notify>,
 }
 
 #[async_trait]
@@ -148,8 +151,10 @@ impl Provider for Stash {
     async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
         link.connected("x", true);
         self.links.lock().push(link.clone());
-        link.closing().await;
-        Ok(Closed::Asked)
+        tokio::select! {
+            () = link.closing() => Ok(Closed::Asked),
+            () = self.refuses.notified() => Ok(Closed::Unlinked),
+        }
     }
 
     async fn send(&self, delivery: &Delivery) -> Result<SentId, SendError> {
@@ -174,6 +179,27 @@ async fn stashed(hub: &MemoryHub, provider: Stash) -> (Bot, MemoryCoordinator) {
         .unwrap();
     bot.start().await.unwrap();
     (bot, coordinator)
+}
+
+#[tokio::test]
+async fn d2_a_passing_refusal_costs_seconds_however_many_there_were_before() {
+    let (bots, provider) = (Bots::new(), Stash::default());
+    let (_bot, _) = stashed(&bots.hub, provider.clone()).await;
+    let connected = |times: usize| provider.links.lock().len() == times;
+    until("it connects", || connected(1)).await;
+    for refusals in 1..=6 {
+        // All is well for long: the last refusal says nothing of the next.
+        bots.pass(Duration::from_secs(15 * 60)).await;
+        provider.refuses.notify_one();
+        bots.pass(Duration::from_secs(8)).await;
+        assert!(connected(refusals + 1), "not connected 8 s after refusal {refusals}");
+    }
+    // Where it is refused each time, it asks ever more seldom.
+    for _ in 0..3 {
+        provider.refuses.notify_one();
+        bots.pass(Duration::from_secs(8)).await;
+    }
+    assert!(!connected(10));
 }
 
 #[tokio::test]

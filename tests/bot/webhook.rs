@@ -11,11 +11,12 @@ use axum::response::IntoResponse;
 use botmesh::bot::{Bot, Coordination, Event, RuntimeError};
 use botmesh::cli::demo;
 use botmesh::coordinator::CoordinatorOptions;
-use botmesh::provider::webhook::{Mapping, WebhookProvider};
+use botmesh::provider::webhook::{Mapping, Signing, WebhookProvider};
 use botmesh::provider::{Secret, WebhookRequest, WebhookResponse};
 use botmesh::testing::{MemoryCoordinator, MemoryHub, MemoryStore};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::support::{PATIENCE, next_event};
 
@@ -307,7 +308,7 @@ async fn report_p3_replies_follow_a_redirect_that_keeps_them_whole() {
 
 #[tokio::test]
 async fn n5_a_reply_url_that_cannot_be_posted_to_is_refused_at_start() {
-    for url in ["nonsense", "ftp://host/", "https://host/"] {
+    for url in ["nonsense", "ftp://host/", "ws://host/"] {
         let store = MemoryStore::default();
         let coordination = Coordination::new(store.coordinator(CoordinatorOptions::default()));
         let error =
@@ -391,6 +392,153 @@ async fn m1_a_webhook_with_a_secret_takes_only_what_shows_it() {
     .await;
     let statuses: Vec<u16> = answers.iter().map(|answer| answer.0).collect();
     assert_eq!(statuses, [200, 200, 401, 401, 401]);
+}
+
+/// A server with a certificate that nobody else believes, and what is posted to it: headers and body.
+async fn encrypted() -> (String, Vec<u8>, Arc<Mutex<Vec<(String, String)>>>) {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    let openssl = |args: &[&str]| {
+        let made =
+            std::process::Command::new("openssl").current_dir(dir.path()).args(args).output();
+        let made = made.unwrap();
+        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    };
+    openssl(&[
+        "req",
+        "-x509",
+        "-newkey",
+        "ec",
+        "-pkeyopt",
+        "ec_paramgen_curve:P-256",
+        "-nodes",
+        "-days",
+        "30",
+        "-subj",
+        "/CN=localhost",
+        "-addext",
+        "subjectAltName=DNS:localhost",
+        "-addext",
+        "basicConstraints=critical,CA:FALSE",
+        "-keyout",
+        "key.pem",
+        "-out",
+        "cert.pem",
+    ]);
+    openssl(&["x509", "-in", "cert.pem", "-outform", "DER", "-out", "cert.der"]);
+    openssl(&[
+        "pkcs8", "-topk8", "-nocrypt", "-in", "key.pem", "-outform", "DER", "-out", "key.der",
+    ]);
+    let (cert, key) =
+        (std::fs::read(path("cert.der")).unwrap(), std::fs::read(path("key.der")).unwrap());
+    let key = rustls::pki_types::PrivatePkcs8KeyDer::from(key).into();
+    let ring = Arc::new(rustls::crypto::ring::default_provider());
+    let config = rustls::ServerConfig::builder_with_provider(ring)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![cert.clone().into()], key)
+        .unwrap();
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://localhost:{}/replies", listener.local_addr().unwrap().port());
+    let taken: Arc<Mutex<Vec<(String, String)>>> = Arc::default();
+    let noted = taken.clone();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let Ok(mut stream) = acceptor.accept(stream).await else { continue };
+            let mut read = Vec::new();
+            let (head, body) = loop {
+                let text = String::from_utf8_lossy(&read).into_owned();
+                if let Some((head, body)) = text.split_once("\r\n\r\n") {
+                    let length = head.lines().find_map(|line| {
+                        line.to_ascii_lowercase()
+                            .strip_prefix("content-length: ")?
+                            .parse::<usize>()
+                            .ok()
+                    });
+                    if body.len() >= length.unwrap() {
+                        break (head.to_owned(), body.to_owned());
+                    }
+                }
+                if stream.read_buf(&mut read).await.unwrap_or_default() == 0 {
+                    break (text, String::new());
+                }
+            };
+            noted.lock().push((head, body));
+            let _ = stream
+                .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
+                .await;
+            let _ = stream.shutdown().await;
+        }
+    });
+    (url, cert, taken)
+}
+
+#[tokio::test]
+async fn p5_me13_replies_go_by_https_and_are_signed() {
+    let (url, cert, taken) = encrypted().await;
+    let secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+    let provider = || WebhookProvider::new("hook").reply_url(&url).unwrap();
+    let message = json!({"id": "m1", "chat": "c", "text": "Grüße"}).to_string();
+    // Whose certificate nobody vouches for is told nothing.
+    posted(provider(), &[("x", "", &message)]).await[0].2.stop().await.unwrap();
+    assert!(taken.lock().is_empty());
+    let provider = provider().root_certificate(cert).sign_replies(Secret::new(secret));
+    posted(provider, &[("x", "", &message)]).await;
+    super::support::until("the reply is there", || !taken.lock().is_empty()).await;
+    let (head, reply) = taken.lock()[0].clone();
+    let headers = head.lines().filter_map(|line| line.split_once(": "));
+    let headers: Vec<(String, String)> =
+        headers.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    assert!(reply.contains("echo: Grüße"), "{reply}");
+    // What a receiver checks it by is the same scheme on the way in.
+    let receiver =
+        WebhookProvider::new("hook").signed_as(Signing::StandardWebhooks, Secret::new(secret));
+    let receiver = receiver.mapping(Mapping::new("id", "chat", "text").unwrap());
+    assert_eq!(handed(&receiver, headers.clone(), &reply).await.0, 200);
+    assert_eq!(handed(&receiver, headers, &reply.replace("echo", "ohce")).await.0, 401);
+}
+
+/// What a webhook answers to this.
+async fn handed(
+    provider: &WebhookProvider,
+    headers: Vec<(String, String)>,
+    text: &str,
+) -> (u16, Value) {
+    let store = MemoryStore::new(MemoryHub::default_prefix());
+    let coordination = Coordination::new(store.coordinator(CoordinatorOptions::default()));
+    let bot = demo::flows(Bot::builder()).provider(provider.clone()).store(store);
+    let bot = bot.coordination(coordination).build().await.unwrap();
+    bot.start().await.unwrap();
+    let request = WebhookRequest {
+        method: "POST".into(),
+        path: String::new(),
+        query: String::new(),
+        headers,
+        body: text.to_owned().into(),
+    };
+    let answer = bot.webhooks()[0].1.handle(request, &bot.link(), &*bot.store()).await;
+    (answer.status, body(&answer))
+}
+
+#[tokio::test]
+async fn p5_slack_asks_whether_the_address_is_ours_and_is_answered() {
+    let secret = Secret::new("slack");
+    let provider = WebhookProvider::new("hook").signed_as(Signing::Slack, secret.clone());
+    let text =
+        json!({ "type": "url_verification", "challenge": "3eZbrw", "token": "t" }).to_string();
+    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs();
+    let signed = |text: &str| {
+        let signature = format!("v0={}", secret.sign(format!("v0:{now}:{text}").as_bytes()));
+        vec![
+            ("x-slack-request-timestamp".to_owned(), now.to_string()),
+            ("x-slack-signature".to_owned(), signature),
+        ]
+    };
+    let asked = handed(&provider, signed(&text), &text).await;
+    assert_eq!(asked, (200, json!({ "challenge": "3eZbrw" })));
+    assert_eq!(handed(&provider, Vec::new(), &text).await.0, 401);
 }
 
 #[tokio::test]

@@ -20,8 +20,8 @@ use whatsapp_rust::traits::{DeviceStore, SignalStore};
 use whatsapp_rust::wacore::store::Device;
 
 use super::support::{PAST_LEASE, next_event};
-use super::whatsapp_api::WhatsAppApi;
-use super::whatsapp_people::{picture, reaction, text};
+use super::whatsapp_api::{ACCOUNT, WhatsAppApi};
+use super::whatsapp_people::{handed_over, picture, reaction, text};
 
 /// Longer than anything here takes on a loaded machine: a login makes keys and asks a dozen things.
 pub const LONG: Duration = Duration::from_secs(60);
@@ -163,6 +163,22 @@ async fn d4_a_bot_is_linked_by_its_code_and_answers_those_who_write() {
     ];
     assert_eq!(seen, expected);
     assert_eq!(whatsapp(&api, &steps).chat("15550001"), ann);
+}
+
+/// A message that this device cannot read is asked for from the phone, which answers with it.
+#[tokio::test]
+async fn p1_me8_what_the_phone_hands_over_later_is_heard() {
+    let (hub, api) = (MemoryHub::new(), Arc::new(WhatsAppApi::start().await));
+    let _bot = start(&hub, whatsapp(&api, &Steps::default()), echo).await;
+    linked(&api).await;
+    api.person("15550001");
+    let later = handed_over("15550001", "A1", text("are you there?"));
+    api.says(ACCOUNT, None, "P1", &later).await;
+    hears(&api, "15550001", &["echo: are you there?"]).await;
+    // Once, however often it is handed over.
+    api.says(ACCOUNT, None, "P2", &later).await;
+    api.says("15550001", None, "A2", &text("hello?")).await;
+    hears(&api, "15550001", &["echo: hello?"]).await;
 }
 
 #[tokio::test]

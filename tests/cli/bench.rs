@@ -225,3 +225,33 @@ fn l6_what_cannot_be_measured_is_refused_and_help_says_each_mode() {
     }
     assert!(!help.contains("member"), "{help}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn l6_turns_are_measured_with_the_time_line_of_a_commit() {
+    let _arena = Arena::enter().await;
+    let made = Made::make("l6_turns", &["turns", "--seconds", "1"]).unwrap();
+    made.is_well(1);
+    let median = |name: &str| {
+        let found = made.document["figures"][name]["p50"].as_f64();
+        found.unwrap_or_else(|| panic!("no figure {name} in\n{}", made.table))
+    };
+    // Each of these follows from the one before it.
+    let stages = ["1_batched", "2_appended", "5_acknowledged", "6_applied", "7_caller_awake"];
+    assert!(stages.map(|stage| median(&format!("leader_{stage}"))).is_sorted(), "{}", made.table);
+    for figure in ["follower_2_synced", "cpu_per_commit_all", "hand_over", "loaded_rss"] {
+        assert!(median(figure) > 0.0, "{figure}");
+    }
+    assert!(made.samples("message_to_reply_256_clients") > 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn l6_a_group_with_chats_is_measured_as_it_is_copied_restarted_and_joined() {
+    let _arena = Arena::enter().await;
+    let made = Made::make("l6_size", &["size", "--chats", "1100", "--seconds", "1"]).unwrap();
+    made.is_well(1);
+    for figure in ["rss_filled", "rss_restarted", "restart", "snapshot", "join", "restore"] {
+        assert_eq!(made.samples(figure), 1);
+    }
+    let mib = made.document["figures"]["backup_file"]["p50"].as_f64().unwrap();
+    assert!(mib * f64::from(1 << 20) > 1_100.0 * 100.0, "the chats are in the backup: {mib} MiB");
+}

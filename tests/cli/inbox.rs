@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use botmesh::machine::LEVEL;
 
-use crate::support::cluster::Arena;
+use crate::support::cluster::{Arena, example};
 use crate::{SOON, Up, program, wait_until};
 
 /// How long the whole group may take to be rid of a message that ends its processes.
@@ -40,10 +40,7 @@ fn deaths(up: &mut Up) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn q1_a_message_that_ends_processes_becomes_a_dead_letter_and_all_others_are_served() {
     let _arena = Arena::enter().await;
-    // target/<profile>/deps/cli-… → target/<profile>/examples/poisonous
-    let own = std::env::current_exe().unwrap();
-    let poisonous = own.parent().unwrap().parent().unwrap().join("examples/poisonous");
-    assert!(poisonous.exists(), "`cargo build --example poisonous` makes {}", poisonous.display());
+    let poisonous = example("poisonous");
     let (root, ports) = Up::prepare();
     let mut up = Up::spawn_program(program(&poisonous), root, ports, &[]);
     up.wait_for("ready");
@@ -87,9 +84,11 @@ async fn q1_a_message_that_ends_processes_becomes_a_dead_letter_and_all_others_a
     // The log says what to look at.
     let logs: Vec<String> = (1..=3).map(|node| up.log(node)).collect();
     let named = |line: &&str| {
-        line.contains("ERROR") && line.contains("demo:mallory") && line.contains("poison-1")
+        // The chat by its hash: `printf demo:mallory | sha256sum`.
+        line.contains("ERROR") && line.contains("#d3ad746b") && line.contains("poison-1")
     };
     let said: Vec<&str> = logs.iter().flat_map(|log| log.lines()).filter(named).collect();
     assert!(said.iter().any(|line| line.contains("5 processes ended")), "{said:#?}");
     assert!(said.iter().any(|line| line.contains("message given up")), "{said:#?}");
+    assert!(!logs.concat().contains("mallory"), "q8: who reads the log does not learn who talks");
 }

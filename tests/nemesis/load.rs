@@ -9,6 +9,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 
+use super::platform;
+use crate::bot_api::BotApi;
 use crate::support::api::Api;
 use crate::support::demo::Demo;
 use crate::support::histories::History;
@@ -17,6 +19,8 @@ use crate::support::workload::Size;
 
 /// Longest wait of a user for an answer, and of a ticket for its grant.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
+/// People on the chat platform.
+const PEOPLE: u64 = 3;
 /// A user takes a new chat after so many messages: a list holds the last thousand replies.
 const MESSAGES_A_CHAT: usize = 60;
 /// What each history holds.
@@ -39,6 +43,12 @@ pub(crate) struct Seen {
     pub(crate) turns: usize,
     /// How long users waited for answers.
     pub(crate) waits: Vec<Duration>,
+    /// Messages said and answered on the chat platform.
+    pub(crate) platform_messages: usize,
+    /// How long people waited there until all they had said was answered.
+    pub(crate) heard: Vec<Duration>,
+    /// Answers that came there again.
+    pub(crate) doubled: usize,
     /// What is wrong.
     pub(crate) violations: Vec<String>,
 }
@@ -60,6 +70,8 @@ pub(crate) struct Doors {
     pub(crate) demo: Demo,
     /// The coordination API, at all nodes.
     pub(crate) api: Api,
+    /// The chat platform, where the nodes have one.
+    pub(crate) platform: Option<BotApi>,
 }
 
 impl Load {
@@ -67,11 +79,20 @@ impl Load {
     pub(crate) fn start(doors: &Doors, seed: u64, users: u64, programs: u64) -> Self {
         let (seen, stop) = (Arc::<Mutex<Seen>>::default(), Arc::<AtomicBool>::default());
         let mut tasks = JoinSet::new();
-        let answers: Vec<Arc<AtomicU64>> = (0..users).map(|_| Arc::default()).collect();
+        let mut answers: Vec<Arc<AtomicU64>> = (0..users).map(|_| Arc::default()).collect();
         for (user, answers) in answers.iter().enumerate() {
             let user = User { number: user as u64, answers: answers.clone() };
             let random = StdRng::seed_from_u64(seed.wrapping_mul(1_000) + user.number);
             tasks.spawn(talk(doors.demo.clone(), user, random, seen.clone(), stop.clone()));
+        }
+        for person in 0..doors.platform.as_ref().map_or(0, |_| PEOPLE) {
+            let (api, random) = (doors.platform.clone(), StdRng::seed_from_u64(seed ^ person));
+            let heard = Arc::<AtomicU64>::default();
+            answers.push(heard.clone());
+            let person = (person as i64 + 1, heard);
+            let talk =
+                platform::talk(api.expect("it is"), person, random, seen.clone(), stop.clone());
+            tasks.spawn(talk);
         }
         for program in 0..programs {
             let numbers = (program..).step_by(programs as usize);
@@ -87,6 +108,11 @@ impl Load {
         }
         let seen = self.seen.lock().unwrap();
         assert!(seen.violations.is_empty(), "violations: {:#?}", seen.violations);
+    }
+
+    /// How many answers came again on the platform.
+    pub(crate) fn doubled(&self) -> usize {
+        self.seen.lock().unwrap().doubled
     }
 
     /// Waits until every user has had another answer; panics where one has none by then.

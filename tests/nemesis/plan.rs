@@ -68,10 +68,20 @@ pub(crate) enum Kind {
     OpenPages,
     /// A message whose handling ends the process.
     Poison,
+    /// The wall clocks of all nodes are put an hour forward while they run.
+    ClocksForward,
+    /// A node's supervisor and the node itself get signals, each or both at once.
+    SignalFamily,
+    /// SIGTERM to all at once, in the middle of a step.
+    StopAll,
+    /// A node's disk hangs, and another node restarts meanwhile.
+    HungDisk,
+    /// The chat platform answers nothing but errors: 500, 429 and 401 in turn.
+    PlatformFails,
 }
 
 /// All of them.
-pub(crate) const ALL: [Kind; 28] = [
+pub(crate) const ALL: [Kind; 33] = [
     Kind::KillLeader,
     Kind::KillFollower,
     Kind::KillHolder,
@@ -100,6 +110,11 @@ pub(crate) const ALL: [Kind; 28] = [
     Kind::CopiedDirectory,
     Kind::OpenPages,
     Kind::Poison,
+    Kind::ClocksForward,
+    Kind::SignalFamily,
+    Kind::StopAll,
+    Kind::HungDisk,
+    Kind::PlatformFails,
 ];
 
 /// One fault. Nodes are drawn as numbers; what they mean (the leader, another than it) is settled

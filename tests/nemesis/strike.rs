@@ -8,7 +8,10 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::json;
 
+use super::lives::FAKETIME;
 use super::plan::{ALL, Fault, Kind};
+use super::platform;
+use crate::bot_api::BotApi;
 use crate::support::cluster::{Arena, Cluster, Options};
 use crate::support::demo::Demo;
 use crate::support::disks::{SmallDisk, Tampering};
@@ -30,8 +33,6 @@ const DESCRIPTORS: (u64, u64) = (256, 1_024);
 const PAGES: usize = 1_200;
 /// What a node ends with that cannot use its data directory.
 const DIRECTORY: i32 = 4;
-/// Where libfaketime is, if it is installed.
-const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
 /// Holds what an hour of it leaves: the state grows all the while, and sled's file to several times
 /// its size.
 const SMALL_DISK_BYTES: u64 = 2 << 30;
@@ -46,6 +47,8 @@ pub(crate) struct Nemesis {
     pub(crate) links: Links,
     /// The chats whose messages were taken by a node that was killed at once.
     pub(crate) chats: Vec<Chat>,
+    /// The chat platform that the nodes' bot is on, where their program has it.
+    pub(crate) platform: Option<BotApi>,
     demo: Demo,
     /// Messages so far whose handling ended processes.
     poisoned: usize,
@@ -64,14 +67,21 @@ impl Nemesis {
         let disk = disk.map_err(|why| impossible.push((Kind::FullDisk, why))).ok();
         if let Err(why) = can_trace() {
             impossible.push((Kind::SlowSync, why.clone()));
+            impossible.push((Kind::HungDisk, why.clone()));
             impossible.push((Kind::FailedSync, why));
         }
         if !PathBuf::from(FAKETIME).exists() {
-            impossible.push((Kind::ClockJump, format!("there is no {FAKETIME}")));
+            for kind in [Kind::ClockJump, Kind::ClocksForward] {
+                impossible.push((kind, format!("there is no {FAKETIME}")));
+            }
         }
-        if !is_poisonous() {
-            let why = "TEST_BOTMESH_BINARY names no program that a message can end".to_owned();
-            impossible.push((Kind::Poison, why));
+        let mut platform = None;
+        if is_poisonous() {
+            platform = Some(BotApi::start().await);
+        } else {
+            for kind in [Kind::Poison, Kind::StopAll, Kind::PlatformFails] {
+                impossible.push((kind, "TEST_BOTMESH_BINARY is not `poisonous`".to_owned()));
+            }
         }
         let links = Links::start(3).await;
         let lease = format!("{}ms", LEASE.as_millis());
@@ -79,7 +89,12 @@ impl Nemesis {
         let options = Options::nodes(3).lease(&lease).descriptors(soft, hard).program(program());
         let cluster = Cluster::start_prepared(&options, arena, |cluster| {
             links.lead_to(cluster);
+            let (file, notes) = (cluster.root().join("botmesh.toml"), notes_of(cluster));
+            std::fs::write(&file, platform.as_ref().map_or_else(String::new, platform::settings))
+                .unwrap();
             for node in &mut cluster.nodes {
+                node.env.push(("BOTMESH_CONFIG".to_owned(), file.display().to_string()));
+                node.env.push(("NOTES".to_owned(), notes.display().to_string()));
                 // Snapshots and what follows from them come about every two minutes.
                 node.env.push(("BOTMESH_SNAPSHOT_EVERY".to_owned(), "3000".to_owned()));
             }
@@ -93,8 +108,16 @@ impl Nemesis {
         })
         .await;
         let demo = Demo::new(cluster.public().impatient(patience));
-        let nemesis =
-            Self { cluster, links, chats: Vec::new(), demo, poisoned: 0, disk, _root: root };
+        let nemesis = Self {
+            cluster,
+            links,
+            chats: Vec::new(),
+            platform,
+            demo,
+            poisoned: 0,
+            disk,
+            _root: root,
+        };
         (nemesis, impossible)
     }
 
@@ -181,6 +204,22 @@ impl Nemesis {
                 tokio::time::sleep(lasts).await;
             }
             Kind::Poison => self.poison(node).await,
+            Kind::ClocksForward => self.clocks_forward(lasts).await,
+            Kind::SignalFamily => self.signal_family(node, other).await,
+            Kind::StopAll => self.stop_all(lasts / 2).await,
+            Kind::HungDisk => {
+                // Entries are synced by the one call, small files by the other.
+                let call = ["fsync", "fdatasync,fsync"][other];
+                let inject = format!("inject={call}:delay_enter=60000000");
+                let tampering = self.tamper(node, &inject).await;
+                self.kill_for(&[next], Duration::ZERO).await;
+                tokio::time::sleep(2 * lasts).await;
+                drop(tampering);
+            }
+            Kind::PlatformFails => {
+                let api = self.platform.as_ref().expect("it is no kind of this run without one");
+                platform::fail(api, node, lasts).await;
+            }
         }
         let undone = Instant::now();
         self.all_serve().await;
@@ -188,7 +227,7 @@ impl Nemesis {
     }
 
     /// Waits until every node runs, serves, and follows one leader.
-    async fn all_serve(&mut self) {
+    pub(super) async fn all_serve(&mut self) {
         let until = Instant::now() + READY_AGAIN;
         loop {
             for node in &mut self.cluster.nodes {
@@ -227,7 +266,7 @@ impl Nemesis {
         (self.cluster.leader().await + 1 + which) % 3
     }
 
-    async fn kill_for(&mut self, nodes: &[usize], down: Duration) {
+    pub(super) async fn kill_for(&mut self, nodes: &[usize], down: Duration) {
         // All signals first, so that no survivor acts on the death of another.
         for node in nodes {
             self.cluster.nodes[*node].signal(Signal::KILL);
@@ -355,6 +394,35 @@ impl Nemesis {
         assert!((1..=5).contains(&deaths), "{deaths} processes ended over one message");
     }
 
+    /// All are told to stop while a step runs, which is ended, and done once.
+    async fn stop_all(&mut self, into: Duration) {
+        let mut chat = self.new_chat("stop-all");
+        chat.say(0, "slow", "done").await;
+        chat.say(1, "behind", "echo: behind").await;
+        let notes = notes_of(&self.cluster);
+        let noted = |line: &str| {
+            let notes = std::fs::read_to_string(&notes).unwrap_or_default();
+            notes.lines().filter(|noted| *noted == line).count()
+        };
+        let (id, until) = (format!("{}-0", chat.name()), Instant::now() + READY_AGAIN);
+        while noted(&format!("begins {id}")) == 0 {
+            assert!(Instant::now() < until, "the step of {id} does not begin");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        tokio::time::sleep(into).await;
+        self.cluster.nodes.iter().for_each(|node| node.signal(Signal::TERM));
+        for node in &mut self.cluster.nodes {
+            let ended = node.wait_ended(READY_AGAIN).await;
+            assert!(ended.success(), "{}: a planned stop ended with {ended}", node.name);
+        }
+        for node in &mut self.cluster.nodes {
+            node.start(&[]);
+        }
+        chat.is_answered().await;
+        assert_eq!(noted(&id), 1, "times that the step of {id} was done");
+        self.chats.push(chat);
+    }
+
     /// A chat that nobody has been in.
     fn new_chat(&self, why: &str) -> Chat {
         Chat::new(&self.demo, format!("{why}-{}", self.chats.len()), ANSWERED_AGAIN)
@@ -370,26 +438,11 @@ impl Nemesis {
         let attached = Tampering::attach(self.cluster.nodes[node].pid(), inject, &said).await;
         attached.unwrap_or_else(|why| panic!("strace did not get hold of n{}: {why}", node + 1))
     }
+}
 
-    async fn clock_jump(&mut self, node: usize, lasts: Duration) {
-        let before = self.cluster.nodes[node].env.clone();
-        let off = ["+1h", "-1h"][node % 2];
-        for (name, value) in [
-            ("LD_PRELOAD", FAKETIME),
-            ("FAKETIME", off),
-            ("DONT_FAKE_MONOTONIC", "1"),
-            ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
-        ] {
-            self.cluster.nodes[node].env.push((name.to_owned(), value.to_owned()));
-        }
-        self.cluster.nodes[node].kill();
-        self.cluster.nodes[node].start(&[]);
-        self.all_serve().await;
-        tokio::time::sleep(lasts).await;
-        self.cluster.nodes[node].env = before;
-        self.cluster.nodes[node].kill();
-        self.cluster.nodes[node].start(&[]);
-    }
+/// Where the bot notes which slow steps it has done.
+fn notes_of(cluster: &Cluster) -> PathBuf {
+    cluster.root().join("notes")
 }
 
 /// The kinds that can be done.

@@ -141,6 +141,27 @@ impl Lab {
         Ok(Running { node, address, dir, taken, server })
     }
 
+    /// Three voters whose routes are wrapped. What looks at appends there wraps [`only_requests`].
+    pub(crate) async fn three_behind(
+        &self,
+        wrap: impl Fn(usize, axum::Router) -> axum::Router,
+    ) -> Vec<Running> {
+        let mut nodes: Vec<Running> = Vec::new();
+        for number in 0..3 {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap().to_string();
+            let start = match nodes.first() {
+                None => Start::Bootstrap,
+                Some(first) => Start::Join(vec![first.address.clone()]),
+            };
+            let options = self.options(&format!("n{}", number + 1), &address, start);
+            let node = self.serve_as(listener, options, |router| wrap(number, router));
+            nodes.push(node.await.unwrap());
+        }
+        until("three voters", || nodes.iter().all(|one| voters(&one.status()) == 3)).await;
+        nodes
+    }
+
     /// Starts a node again, on another port.
     pub(crate) async fn restart(&self, name: &str) -> Running {
         self.start(name, Start::Member).await
@@ -162,6 +183,19 @@ impl Lab {
         headers.insert("authorization", self.secret.bearer().parse().unwrap());
         reqwest::Client::builder().no_proxy().default_headers(headers).build().unwrap()
     }
+}
+
+/// Routes of a program that keeps no connection for log entries: each append comes as a request, and what
+/// stands in front of the routes meets it.
+pub(crate) fn only_requests(router: axum::Router) -> axum::Router {
+    use axum::response::IntoResponse;
+    let refuse = |request: axum::extract::Request, next: axum::middleware::Next| async move {
+        match request.uri().path() {
+            "/raft/append-stream" => axum::http::StatusCode::NOT_FOUND.into_response(),
+            _ => next.run(request).await,
+        }
+    };
+    router.layer(axum::middleware::from_fn(refuse))
 }
 
 pub(crate) fn voters(status: &Status) -> usize {

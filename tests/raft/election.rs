@@ -69,21 +69,22 @@ async fn e6_a_dead_leader_is_replaced_without_waiting_for_its_lease() {
 async fn f4_a_leader_that_was_just_acknowledged_confirms_no_read_alone() {
     let lab = Lab::new();
     let deaf = Arc::new(AtomicBool::new(false));
-    let nodes = three_behind(&lab, |_, router| {
-        let deaf = deaf.clone();
-        router.layer(axum::middleware::from_fn(
-            move |request: axum::extract::Request, next: axum::middleware::Next| {
-                let deaf = deaf.clone();
-                async move {
-                    while deaf.load(Ordering::SeqCst) {
-                        tokio::time::sleep(Duration::from_millis(1)).await;
+    let nodes = lab
+        .three_behind(|_, router| {
+            let deaf = deaf.clone();
+            only_requests(router).layer(axum::middleware::from_fn(
+                move |request: axum::extract::Request, next: axum::middleware::Next| {
+                    let deaf = deaf.clone();
+                    async move {
+                        while deaf.load(Ordering::SeqCst) {
+                            tokio::time::sleep(Duration::from_millis(1)).await;
+                        }
+                        next.run(request).await
                     }
-                    next.run(request).await
-                }
-            },
-        ))
-    })
-    .await;
+                },
+            ))
+        })
+        .await;
     let leader = leader_of(&nodes.iter().collect::<Vec<_>>()).await;
     let node = &nodes[leader].node;
     for _ in 0..5 {
@@ -96,26 +97,6 @@ async fn f4_a_leader_that_was_just_acknowledged_confirms_no_read_alone() {
         assert!(read.is_err(), "a read was confirmed by nobody");
         node.barrier(SystemClock.now() + SOON).await.unwrap();
     }
-}
-
-/// Three voters whose routes are wrapped.
-async fn three_behind(
-    lab: &Lab,
-    wrap: impl Fn(usize, axum::Router) -> axum::Router,
-) -> Vec<Running> {
-    let mut nodes: Vec<Running> = Vec::new();
-    for number in 0..3 {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        let start = match nodes.first() {
-            None => Start::Bootstrap,
-            Some(first) => Start::Join(vec![first.address.clone()]),
-        };
-        let options = lab.options(&format!("n{}", number + 1), &address, start);
-        nodes.push(lab.serve_as(listener, options, |router| wrap(number, router)).await.unwrap());
-    }
-    until("three voters", || nodes.iter().all(|one| voters(&one.status()) == 3)).await;
-    nodes
 }
 
 /// One direction of a link between two nodes: bytes pass until it is cut; from then on connections

@@ -290,8 +290,11 @@ async fn report_p24_a_copy_that_announces_itself_moves_no_member() {
         let (status, answer) = post(&lab, &nodes[leader], "/cluster/join", announced).await;
         assert_eq!((status, answer["error"].as_str()), (409, Some("copied_directory")), "{answer}");
     }
-    let known: Vec<String> = nodes[0].status().nodes.into_iter().map(|node| node.address).collect();
-    assert_eq!(known, nodes.iter().map(|node| node.address.clone()).collect::<Vec<_>>());
+    // By id: the nodes have joined in any order.
+    let known = nodes[0].status().nodes.into_iter().map(|node| (node.id, node.address));
+    let mut started: Vec<_> = nodes.iter().map(|node| (node.id(), node.address.clone())).collect();
+    started.sort();
+    assert_eq!(known.collect::<Vec<_>>(), started);
 }
 
 fn copy(from: &std::path::Path, to: &std::path::Path) {
@@ -452,4 +455,14 @@ async fn m4_a_state_that_was_half_set_aside_is_set_aside_at_the_next_opening() {
     assert!(dir.join("aside-3/log").exists());
     nodes.push(third);
     converge(&nodes.iter().collect::<Vec<_>>()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn k2_a_member_that_was_shut_down_still_names_its_group() {
+    let lab = Lab::new();
+    let node = lab.start("n1", Start::Bootstrap).await;
+    let before = node.node.status().cluster_id;
+    node.node.shutdown().await;
+    assert!(before.is_some());
+    assert_eq!(node.node.status().cluster_id, before);
 }

@@ -3,21 +3,24 @@
 //! unchanged (`d4_an_independent_client_talks_to_the_fake_bot_api`), so what passes here is the protocol
 //! and not our idea of it.
 //!
-//! One question for updates may be open at a time; another is answered 409 meanwhile. A question from
-//! an offset on forgets the updates before it.
+//! One question for updates may be open at a time: a newer one ends it with 409. A question from an offset on
+//! forgets the updates before it.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
+
+use super::forms;
+use super::forms::Posted;
 
 /// The token the fake knows.
 pub const TOKEN: &str = "4242:test-token";
@@ -36,6 +39,10 @@ struct Inner {
     sent: Vec<Sent>,
     /// What succeeded, whole: the method and what it was given.
     calls: Vec<(String, Value)>,
+    /// Files that came with them.
+    files: Vec<Posted>,
+    /// Files that users sent, by their ids.
+    kept: HashMap<String, Bytes>,
     /// Answers to the next sends, errors first.
     faults: VecDeque<Value>,
     /// (old, new) of chats that moved.
@@ -44,8 +51,22 @@ struct Inner {
     polling: u32,
     polls_most: u32,
     conflicts: u64,
+    /// Questions so far: whoever sees that there was a newer one is ended.
+    asked: u64,
+    /// Whether questions for updates are answered 502.
+    down: bool,
+    /// What every call is answered.
+    outage: Option<Value>,
+    /// What the last delivery to the webhook met.
+    webhook_error: Option<(u64, String)>,
     /// Offsets asked for, in order.
     offsets: Vec<i64>,
+    /// How long a send takes.
+    pause: Duration,
+    /// When the webhook was set last, and how often: the real one takes that once a second.
+    set: (Option<Instant>, u32),
+    /// How long the first question for updates is held.
+    first: Duration,
 }
 
 /// See the module. Cheap to clone.
@@ -77,6 +98,8 @@ impl BotApi {
         let shared = Shared { inner: inner.clone(), changed: changed.clone(), held: held.clone() };
         let app = axum::Router::new()
             .route("/{bot}/{method}", axum::routing::any(call))
+            .route("/file/{bot}/documents/{id}", axum::routing::get(download))
+            .layer(axum::extract::DefaultBodyLimit::max(64 << 20))
             .with_state(shared);
         let server = tokio::spawn(async move { drop(axum::serve(listener, app).await) });
         Self { url, inner, changed, held, _server: Arc::new(Server(server)) }
@@ -109,6 +132,16 @@ impl BotApi {
         self.inner.lock().calls.clone()
     }
 
+    /// Files that the bot has sent.
+    pub fn files(&self) -> Vec<Posted> {
+        self.inner.lock().files.clone()
+    }
+
+    /// A user's file, to be asked for by this id.
+    pub fn keep(&self, id: &str, bytes: impl Into<Bytes>) {
+        self.inner.lock().kept.insert(id.to_owned(), bytes.into());
+    }
+
     pub fn sent_to(&self, chat: i64) -> Vec<String> {
         let sent = self.sent().into_iter().filter(|sent| sent.chat == chat);
         sent.map(|sent| sent.text).collect()
@@ -119,6 +152,37 @@ impl BotApi {
         self.inner.lock().faults.push_back(json!({
             "ok": false, "error_code": code, "description": description, "parameters": parameters,
         }));
+    }
+
+    /// Every call is answered so, until it is told otherwise.
+    #[allow(dead_code, reason = "not all tests that share this need it")]
+    pub fn refuse_all(&self, refusal: Option<(u16, &str, Value)>) {
+        self.inner.lock().outage = refusal.map(|(code, description, parameters)| {
+            json!({
+                "ok": false, "error_code": code, "description": description, "parameters": parameters,
+            })
+        });
+        self.changed.send_modify(|n| *n += 1);
+    }
+
+    /// Waits until more than so many texts were sent; those after them.
+    #[allow(dead_code, reason = "not all tests that share this need it")]
+    pub async fn sent_after(&self, seen: usize) -> Vec<Sent> {
+        let mut changed = self.changed.subscribe();
+        loop {
+            changed.borrow_and_update();
+            let later = self.inner.lock().sent.get(seen..).unwrap_or_default().to_vec();
+            if !later.is_empty() {
+                return later;
+            }
+            changed.changed().await.expect("the sender is this one's own");
+        }
+    }
+
+    /// Each send takes so long.
+    #[allow(dead_code, reason = "not all tests that share this need it")]
+    pub fn pace(&self, pause: Duration) {
+        self.inner.lock().pause = pause;
     }
 
     pub fn move_chat(&self, old: i64, new: i64) {
@@ -139,6 +203,21 @@ impl BotApi {
         self.inner.lock().conflicts
     }
 
+    /// Whether questions for updates fail.
+    pub fn down(&self, down: bool) {
+        self.inner.lock().down = down;
+    }
+
+    /// Telegram could not deliver to the webhook, then.
+    pub fn webhook_failed(&self, at: u64, why: &str) {
+        self.inner.lock().webhook_error = Some((at, why.to_owned()));
+    }
+
+    /// Somebody takes the webhook away.
+    pub fn drop_webhook(&self) {
+        self.inner.lock().webhook = None;
+    }
+
     pub fn offsets(&self) -> Vec<i64> {
         self.inner.lock().offsets.clone()
     }
@@ -146,6 +225,18 @@ impl BotApi {
     /// Updates nobody acknowledged.
     pub fn unacknowledged(&self) -> usize {
         self.inner.lock().updates.len()
+    }
+
+    /// How often the webhook was set.
+    #[allow(dead_code, reason = "not all tests that share this need it")]
+    pub fn webhooks_set(&self) -> u32 {
+        self.inner.lock().set.1
+    }
+
+    /// The first question for updates is held so long.
+    #[allow(dead_code, reason = "not all tests that share this need it")]
+    pub fn hold_first(&self, time: Duration) {
+        self.inner.lock().first = time;
     }
 
     pub fn webhook(&self) -> Option<Value> {
@@ -188,18 +279,22 @@ fn error(code: u16, description: &str) -> Response {
 async fn call(
     State(shared): State<Shared>,
     Path((bot, method)): Path<(String, String)>,
+    headers: HeaderMap,
     body: Bytes,
 ) -> Response {
     if bot != format!("bot{TOKEN}") {
         return error(401, "Unauthorized");
     }
-    let asked: Value = match body.is_empty() {
-        true => json!({}),
-        false => match serde_json::from_slice(&body) {
-            Ok(asked) => asked,
-            Err(_) => return error(400, "Bad Request: can't parse JSON"),
-        },
+    if let Some(refusal) = &shared.inner.lock().outage {
+        return refuse(refusal);
+    }
+    let Some((asked, files)) = forms::read(&headers, body).await else {
+        return error(400, "Bad Request: can't parse JSON");
     };
+    if method.starts_with("send") {
+        let pause = shared.inner.lock().pause;
+        tokio::time::sleep(pause).await;
+    }
     // The real one does not care for the case of a method's name either.
     match method.to_ascii_lowercase().as_str() {
         "getme" => ok(json!({
@@ -209,18 +304,44 @@ async fn call(
             "has_main_web_app": false,
         })),
         "setwebhook" => {
-            shared.inner.lock().webhook = Some(asked);
+            let mut inner = shared.inner.lock();
+            if inner.set.0.is_some_and(|last| last.elapsed() < Duration::from_secs(1)) {
+                return refuse(&json!({
+                    "ok": false, "error_code": 429, "description": "Too Many Requests: retry after 1",
+                    "parameters": { "retry_after": 1 },
+                }));
+            }
+            inner.set = (Some(Instant::now()), inner.set.1 + 1);
+            inner.webhook = Some(asked);
             ok(true.into())
         }
         "deletewebhook" => {
             shared.inner.lock().webhook = None;
             ok(true.into())
         }
+        "getwebhookinfo" => {
+            let inner = shared.inner.lock();
+            let url = inner.webhook.as_ref().map_or(Value::from(""), |set| set["url"].clone());
+            let mut info = json!({
+                "url": url, "has_custom_certificate": false, "pending_update_count": inner.updates.len(),
+            });
+            if let Some((at, why)) = &inner.webhook_error {
+                info["last_error_date"] = (*at).into();
+                info["last_error_message"] = why.clone().into();
+            }
+            ok(info)
+        }
         "answercallbackquery" if asked["callback_query_id"].is_string() => {
             shared.inner.lock().calls.push((method, asked));
             ok(true.into())
         }
-        name if name.starts_with("send") => send(&shared, (&method, name), &asked),
+        "sendchataction" | "setmessagereaction" => {
+            shared.inner.lock().calls.push((method, asked));
+            ok(true.into())
+        }
+        "editmessagetext" | "deletemessage" => edit(&shared, &method, &asked),
+        name if name.starts_with("send") => send(&shared, (&method, name), &asked, files),
+        "getfile" => get_file(&shared, &asked),
         "getupdates" => get_updates(&shared, &asked).await,
         _ => error(404, "Not Found"),
     }
@@ -253,7 +374,42 @@ fn fault(method: &str, asked: &Value) -> Option<&'static str> {
     }
 }
 
-fn send(shared: &Shared, (method, name): (&str, &str), asked: &Value) -> Response {
+/// Files are given out by a path, and up to 20 MB.
+fn get_file(shared: &Shared, asked: &Value) -> Response {
+    let inner = shared.inner.lock();
+    let id = asked["file_id"].as_str().unwrap_or_default();
+    match inner.kept.get(id) {
+        None => error(400, "Bad Request: invalid file_id"),
+        Some(bytes) if bytes.len() > 20 << 20 => error(400, "Bad Request: file is too big"),
+        Some(bytes) => ok(json!({
+            "file_id": id, "file_unique_id": id, "file_size": bytes.len(), "file_path": format!("documents/{id}"),
+        })),
+    }
+}
+
+async fn download(
+    State(shared): State<Shared>,
+    Path((bot, id)): Path<(String, String)>,
+) -> Response {
+    match shared.inner.lock().kept.get(&id) {
+        Some(bytes) if bot == format!("bot{TOKEN}") => bytes.clone().into_response(),
+        _ => StatusCode::NOT_FOUND.into_response(),
+    }
+}
+
+/// The file that a field names, where it came along.
+fn is_attached(asked: &Value, files: &[Posted]) -> bool {
+    let fields = asked.as_object().into_iter().flatten();
+    let mut named = fields.filter_map(|(_, value)| value.as_str()?.strip_prefix("attach://"));
+    named.all(|name| files.iter().any(|file| file.field == name && !file.bytes.is_empty()))
+}
+
+fn send(
+    shared: &Shared,
+    (method, name): (&str, &str),
+    asked: &Value,
+    files: Vec<Posted>,
+) -> Response {
     let mut inner = shared.inner.lock();
     let Some(chat) = asked["chat_id"].as_i64() else {
         return error(400, "Bad Request: chat_id is empty");
@@ -272,6 +428,10 @@ fn send(shared: &Shared, (method, name): (&str, &str), asked: &Value) -> Respons
     if let Some(fault) = fault(name, asked) {
         return error(400, fault);
     }
+    if !is_attached(asked, &files) {
+        return error(400, "Bad Request: file must be non-empty");
+    }
+    inner.files.extend(files);
     inner.calls.push((method.to_owned(), asked.clone()));
     inner.sent.push(Sent { chat, text: text.to_owned() });
     let mut sent = message(chat, text);
@@ -280,6 +440,32 @@ fn send(shared: &Shared, (method, name): (&str, &str), asked: &Value) -> Respons
     drop(inner);
     shared.changed.send_modify(|n| *n += 1);
     ok(sent)
+}
+
+/// Changes a text that was sent, or takes it away; as the real one it refuses what changes nothing.
+fn edit(shared: &Shared, method: &str, asked: &Value) -> Response {
+    let mut inner = shared.inner.lock();
+    let number =
+        asked["message_id"].as_u64().and_then(|id| usize::try_from(id).ok()?.checked_sub(1));
+    let known = number.and_then(|at| inner.sent.get_mut(at));
+    let Some(sent) = known.filter(|sent| Some(sent.chat) == asked["chat_id"].as_i64()) else {
+        return error(400, "Bad Request: message to edit not found");
+    };
+    let text = asked["text"].as_str().unwrap_or_default().to_owned();
+    if sent.text.is_empty() {
+        return error(400, "Bad Request: message can't be edited");
+    }
+    if sent.text == text {
+        return error(
+            400,
+            "Bad Request: message is not modified: specified new message content is the same",
+        );
+    }
+    sent.text = text;
+    inner.calls.push((method.to_owned(), asked.clone()));
+    drop(inner);
+    shared.changed.send_modify(|n| *n += 1);
+    ok(true.into())
 }
 
 /// One question that is open; gone however it ends, also when its asker dies.
@@ -294,9 +480,14 @@ impl Drop for Open {
 async fn get_updates(shared: &Shared, asked: &Value) -> Response {
     let offset = asked["offset"].as_i64().unwrap_or_default();
     let limit = usize::try_from(asked["limit"].as_u64().unwrap_or(100)).unwrap().clamp(1, 100);
+    let held = std::mem::take(&mut shared.inner.lock().first);
+    tokio::time::sleep(held).await;
     let wait = Duration::from_secs(asked["timeout"].as_u64().unwrap_or_default());
-    let _open = {
+    let (_open, number) = {
         let mut inner = shared.inner.lock();
+        if inner.down {
+            return StatusCode::BAD_GATEWAY.into_response();
+        }
         if inner.webhook.is_some() {
             return error(
                 409,
@@ -305,22 +496,30 @@ async fn get_updates(shared: &Shared, asked: &Value) -> Response {
         }
         if inner.polling > 0 {
             inner.conflicts += 1;
+        }
+        inner.asked += 1;
+        inner.polling += 1;
+        inner.polls_most = inner.polls_most.max(inner.polling);
+        inner.offsets.push(offset);
+        inner.updates.retain(|update| update["update_id"].as_i64().unwrap() >= offset);
+        (Open(shared.inner.clone()), inner.asked)
+    };
+    // Those that are open look whether they still are the newest.
+    shared.changed.send_modify(|n| *n += 1);
+    let mut changed = shared.changed.subscribe();
+    let until = tokio::time::Instant::now() + wait;
+    loop {
+        changed.borrow_and_update();
+        if shared.inner.lock().asked != number {
             return error(
                 409,
                 "Conflict: terminated by other getUpdates request; make sure that only one bot \
                  instance is running",
             );
         }
-        inner.polling += 1;
-        inner.polls_most = inner.polls_most.max(inner.polling);
-        inner.offsets.push(offset);
-        inner.updates.retain(|update| update["update_id"].as_i64().unwrap() >= offset);
-        Open(shared.inner.clone())
-    };
-    let mut changed = shared.changed.subscribe();
-    let until = tokio::time::Instant::now() + wait;
-    loop {
-        changed.borrow_and_update();
+        if let Some(refusal) = &shared.inner.lock().outage {
+            return refuse(refusal);
+        }
         let found: Vec<Value> = shared.inner.lock().updates.iter().take(limit).cloned().collect();
         if !found.is_empty() {
             let _ = shared.held.subscribe().wait_for(|held| !held).await;

@@ -105,6 +105,15 @@ fn binary() -> PathBuf {
     named.unwrap_or_else(|| env!("CARGO_BIN_EXE_botmesh").into()).into()
 }
 
+/// The program of an example.
+pub fn example(name: &str) -> PathBuf {
+    // target/<profile>/deps/spine-… → target/<profile>/examples/…
+    let own = std::env::current_exe().unwrap();
+    let program = own.parent().unwrap().parent().unwrap().join("examples").join(name);
+    assert!(program.exists(), "`cargo build --example {name}` makes {}", program.display());
+    program
+}
+
 /// A program, with these limits of descriptors.
 fn limited(program: &Path, descriptors: Option<(u64, u64)>) -> Command {
     let Some((soft, hard)) = descriptors else { return Command::new(program) };
@@ -128,6 +137,8 @@ pub struct Node {
     pub advertise: Option<SocketAddr>,
     /// Its environment at the next start.
     pub env: Vec<(String, String)>,
+    /// Whether its next process is a supervisor, whose child is the node.
+    pub supervised: bool,
     secret_file: PathBuf,
     log: PathBuf,
     args: Vec<String>,
@@ -145,6 +156,7 @@ impl Node {
             cluster: free_address(),
             advertise: None,
             env: options.env.clone(),
+            supervised: false,
             secret_file: root.join("secret"),
             log: root.join(format!("n{number}.log")),
             args: options.args.clone(),
@@ -169,6 +181,11 @@ impl Node {
         self.secret_file = file.to_owned();
     }
 
+    /// Its next start runs the binary under test.
+    pub fn upgrade(&mut self) {
+        self.program = binary();
+    }
+
     /// Whether its process has been started and not ended by the test.
     pub fn runs(&self) -> bool {
         self.child.is_some()
@@ -185,7 +202,11 @@ impl Node {
         let log = File::options().create(true).append(true).open(&self.log).unwrap();
         let advertise = self.advertise.map(|address| address.to_string());
         let advertise = advertise.iter().flat_map(|address| ["--advertise", address.as_str()]);
-        let child = limited(&self.program, self.descriptors)
+        let mut command = limited(&self.program, self.descriptors);
+        if self.supervised {
+            command.args(["supervise", "--"]).arg(&self.program);
+        }
+        let child = command
             .args(["run", "--name", &self.name])
             .arg("--dir")
             .arg(&self.dir)
@@ -277,11 +298,21 @@ impl Cluster {
         arena: Arena,
         prepare: impl Fn(&mut Self),
     ) -> Self {
+        let mut cluster = Self::formed(options, prepare).await;
+        cluster._arena = Some(arena);
+        cluster
+    }
+
+    /// One more group, while this one has the machine.
+    pub async fn start_another(&self, options: &Options) -> Self {
+        Self::formed(options, |_| {}).await
+    }
+
+    async fn formed(options: &Options, prepare: impl Fn(&mut Self)) -> Self {
         for _ in 0..5 {
             let mut cluster = Self::prepare(options);
             prepare(&mut cluster);
             if cluster.form().await {
-                cluster._arena = Some(arena);
                 return cluster;
             }
         }

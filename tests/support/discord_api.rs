@@ -19,6 +19,8 @@ use tokio::task::JoinSet;
 use tokio_tungstenite::tungstenite::handshake::server::{Request, Response};
 use tokio_tungstenite::tungstenite::{Message, protocol::CloseFrame};
 
+use super::forms::Posted;
+
 /// The token the fake knows.
 pub const TOKEN: &str = "NDI0Mg.test.token";
 /// The bot's user, and its application.
@@ -98,6 +100,7 @@ pub(super) struct Inner {
     // What is to go wrong.
     deaf: bool,
     keeps_old: bool,
+    busy: u32,
     denied: u64,
     refusals: VecDeque<Result<bool, u16>>,
     // REST.
@@ -107,7 +110,10 @@ pub(super) struct Inner {
     pub(super) calls: u64,
     pub(super) too_many: u64,
     pub(super) sent: Vec<Sent>,
+    pub(super) gestures: Vec<String>,
+    pub(super) files: Vec<Posted>,
     pub(super) closed_channels: HashSet<String>,
+    pub(super) hidden_channels: HashSet<String>,
     pub(super) interactions: HashMap<String, Asked>,
 }
 
@@ -227,6 +233,16 @@ impl DiscordApi {
         self.inner.lock().interactions[id].clone()
     }
 
+    /// Files that came with messages.
+    pub fn files(&self) -> Vec<Posted> {
+        self.inner.lock().files.clone()
+    }
+
+    /// What the bot showed besides messages: the ends of the paths that it called.
+    pub fn gestures(&self) -> Vec<String> {
+        self.inner.lock().gestures.clone()
+    }
+
     pub fn sent(&self) -> Vec<Sent> {
         self.inner.lock().sent.clone()
     }
@@ -252,6 +268,11 @@ impl DiscordApi {
     pub fn calls(&self) -> (u64, u64) {
         let inner = self.inner.lock();
         (inner.calls, inner.too_many)
+    }
+
+    /// The bot may not write there; what was asked there it may answer.
+    pub fn hide_channel(&self, channel: &str) {
+        self.inner.lock().hidden_channels.insert(channel.to_owned());
     }
 
     pub fn close_channel(&self, channel: &str) {
@@ -329,6 +350,11 @@ impl DiscordApi {
         self.inner.lock().refusals.push_back(with);
     }
 
+    /// The next connection is asked to make another, in the place of HELLO.
+    pub fn busy_next(&self) {
+        self.inner.lock().busy += 1;
+    }
+
     /// Every session is forgotten, as after a long silence.
     pub fn forget_sessions(&self) {
         self.inner.lock().sessions.clear();
@@ -399,7 +425,11 @@ async fn serve(inner: Arc<Mutex<Inner>>, own: String, stream: TcpStream) {
         locked.made += 1;
         let number = locked.made;
         locked.sockets.insert(number, sender.clone());
-        let hello = json!({ "op": 10, "d": { "heartbeat_interval": locked.heartbeat_ms } });
+        let mut hello = json!({ "op": 10, "d": { "heartbeat_interval": locked.heartbeat_ms } });
+        if let Some(left) = locked.busy.checked_sub(1) {
+            locked.busy = left;
+            hello = json!({ "op": 7, "d": null });
+        }
         (Open { inner: inner.clone(), number, session: None }, hello)
     };
     let _ = sender.send(match query.contains("v=10") && query.contains("encoding=json") {

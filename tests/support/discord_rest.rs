@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::discord_api::{BOT, Inner, Sent, TOKEN, message, user};
+use super::forms;
 
 /// How long an interaction may be left unanswered.
 const ACKNOWLEDGED_WITHIN: Duration = Duration::from_secs(3);
@@ -54,13 +55,14 @@ async fn call(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let asked = match body.is_empty() {
-        true => json!({}),
-        false => match serde_json::from_slice::<Value>(&body) {
-            Ok(asked) => asked,
-            Err(_) => return respond(no(400, 50_109, "The request body contains invalid JSON.")),
-        },
+    let Some((asked, files)) = forms::read(&headers, body).await else {
+        return respond(no(400, 50_109, "The request body contains invalid JSON."));
     };
+    // With files, the message is a field of the form.
+    let mut asked = if files.is_empty() { asked } else { asked["payload_json"].clone() };
+    if !files.is_empty() {
+        asked["files"] = files.len().into();
+    }
     let path: Vec<&str> = uri.path().trim_matches('/').split('/').collect();
     let Some(path) = path.strip_prefix(&["api", "v10"]) else {
         return respond(no(404, 0, "404: Not Found"));
@@ -71,6 +73,7 @@ async fn call(
     }
     let mut inner = shared.inner.lock();
     inner.calls += 1;
+    inner.files.extend(files);
     let known = headers.get("authorization").is_some_and(|value| *value == format!("Bot {TOKEN}"));
     // Those say who they are by their token.
     if !known && !matches!(path, ["interactions" | "webhooks", ..]) {
@@ -110,6 +113,28 @@ fn answer(
             ok(me)
         }
         ("POST", ["channels", channel, "messages"]) => send(inner, channel, asked),
+        ("POST", ["channels", _, "typing"])
+        | ("PUT", ["channels", _, "messages", _, "reactions", _, "@me"]) => {
+            inner.gestures.push(path[2..].join("/"));
+            (204, Value::Null, Vec::new())
+        }
+        ("PATCH" | "DELETE", ["channels", _, "messages", id]) => {
+            let Some(at) = inner.sent.iter().position(|sent| sent.id == *id) else {
+                return no(404, 10_008, "Unknown Message");
+            };
+            if *method == Method::DELETE {
+                inner.sent.remove(at);
+                return (204, Value::Null, Vec::new());
+            }
+            match text(asked) {
+                Err(refused) => refused,
+                Ok(text) => {
+                    let sent = &mut inner.sent[at];
+                    sent.text = text.to_owned();
+                    ok(message(id, &sent.channel, BOT, text))
+                }
+            }
+        }
         ("POST", ["interactions", id, token, "callback"]) => {
             let Some(open) = inner.interactions.get_mut(*id).filter(|open| open.token == *token)
             else {
@@ -143,13 +168,27 @@ fn answer(
                 }
             }
         }
+        ("POST", ["webhooks", BOT, token]) => {
+            let id = inner.id();
+            let open = inner.interactions.values_mut().find(|open| open.token == *token);
+            let Some(open) = open.filter(|open| open.acknowledged.is_some()) else {
+                return no(404, 10_015, "Unknown Webhook");
+            };
+            match text(asked) {
+                Err(refused) => refused,
+                Ok(text) => {
+                    open.answers.push(text.to_owned());
+                    ok(message(&id, &open.channel, BOT, text))
+                }
+            }
+        }
         _ => no(404, 0, "404: Not Found"),
     }
 }
 
 fn text(asked: &Value) -> Result<&str, Answer> {
     match asked["content"].as_str() {
-        Some("") if asked["embeds"].is_array() => Ok(""),
+        Some("") if asked["embeds"].is_array() || asked["files"].is_u64() => Ok(""),
         None | Some("") => Err(no(400, 50_006, "Cannot send an empty message")),
         Some(text) if text.chars().count() > 2_000 => Err(no(400, 50_035, "Invalid Form Body")),
         Some(text) => Ok(text),
@@ -171,6 +210,9 @@ fn send(inner: &mut Inner, channel: &str, asked: &Value) -> Answer {
             return (429, body, headers);
         }
     };
+    if inner.hidden_channels.contains(channel) {
+        return no(403, 50_001, "Missing Access");
+    }
     if inner.closed_channels.contains(channel) {
         return no(403, 50_007, "Cannot send messages to this user");
     }

@@ -4,11 +4,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use axum::Json;
+use axum::body::Bytes;
 use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+
+use super::forms;
+use super::forms::Posted;
 
 /// What was asked, and by whose token.
 #[derive(Clone, Debug, PartialEq)]
@@ -20,12 +24,16 @@ pub struct Call {
 
 type Faults = VecDeque<(u16, Value, Option<u64>)>;
 
+/// Files: what bots gave, and what users sent, by their ids.
+type Files = Arc<Mutex<Vec<(String, Posted)>>>;
+
 /// See the module. Cheap to clone.
 #[derive(Clone)]
 pub struct GraphApi {
     pub url: String,
     calls: Arc<Mutex<Vec<Call>>>,
     faults: Arc<Mutex<Faults>>,
+    files: Files,
     _server: Arc<Server>,
 }
 
@@ -41,17 +49,37 @@ impl GraphApi {
     pub async fn start() -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/v23.0", listener.local_addr().unwrap());
-        let (calls, faults) = (Arc::default(), Arc::default());
+        let (calls, faults, files) = (Arc::default(), Arc::default(), Files::default());
+        let at = format!("http://{}", listener.local_addr().unwrap());
+        let media = axum::Router::new()
+            .route("/v23.0/{account}/media", axum::routing::post(upload))
+            .route("/v23.0/{account}/message_attachments", axum::routing::post(upload))
+            .route("/v23.0/{id}", axum::routing::get(find))
+            .route("/files/{id}", axum::routing::get(download))
+            .layer(axum::extract::DefaultBodyLimit::max(64 << 20))
+            .with_state((files.clone(), at));
         let app = axum::Router::new()
             .route("/v23.0/{account}/messages", axum::routing::post(take))
-            .with_state((Arc::clone(&calls), Arc::clone(&faults)));
+            .with_state((Arc::clone(&calls), Arc::clone(&faults)))
+            .merge(media);
         let server = tokio::spawn(async move { drop(axum::serve(listener, app).await) });
-        Self { url, calls, faults, _server: Arc::new(Server(server)) }
+        Self { url, calls, faults, files, _server: Arc::new(Server(server)) }
     }
 
     /// The next call is refused like this.
     pub fn fail_next(&self, status: u16, error: Value, retry_after_s: Option<u64>) {
         self.faults.lock().push_back((status, json!({ "error": error }), retry_after_s));
+    }
+
+    /// What bots gave it to show.
+    pub fn files(&self) -> Vec<(String, Posted)> {
+        self.files.lock().clone()
+    }
+
+    /// A user's file, to be asked for by this id.
+    pub fn keep(&self, id: &str, bytes: impl Into<Bytes>) {
+        let (field, name, mime) = Default::default();
+        self.files.lock().push((id.to_owned(), Posted { field, name, mime, bytes: bytes.into() }));
     }
 
     /// The calls that succeeded.
@@ -95,6 +123,62 @@ fn fault(body: &Value) -> Option<&'static str> {
             Some("a quick reply's title")
         }
         () => None,
+    }
+}
+
+fn admitted(headers: &HeaderMap) -> bool {
+    headers.get("authorization").is_some_and(|value| value.as_bytes().starts_with(b"Bearer "))
+}
+
+/// WhatsApp and Messenger call the same by other names.
+async fn upload(
+    State((files, _)): State<(Files, String)>,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
+    let (fields, mut posted) = forms::read(&headers, body).await.unwrap();
+    let whatsapp = uri.path().ends_with("/media");
+    let whole = match whatsapp {
+        true => fields["messaging_product"] == "whatsapp" && fields["type"].is_string(),
+        false => fields["message"]["attachment"]["type"].is_string(),
+    };
+    if !admitted(&headers) || !whole || posted.len() != 1 {
+        let error = json!({ "error": { "code": 100, "message": "Invalid parameter" } });
+        return (StatusCode::BAD_REQUEST, Json(error)).into_response();
+    }
+    let mut files = files.lock();
+    let id = format!("media{}", files.len());
+    files.push((id.clone(), posted.remove(0)));
+    Json(if whatsapp { json!({ "id": id }) } else { json!({ "attachment_id": id }) })
+        .into_response()
+}
+
+async fn find(
+    State((files, at)): State<(Files, String)>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Response {
+    match files.lock().iter().find(|(known, _)| *known == id) {
+        Some((_, file)) if admitted(&headers) => {
+            Json(json!({ "url": format!("{at}/files/{id}"), "file_size": file.bytes.len() }))
+                .into_response()
+        }
+        _ => {
+            let error = json!({ "error": { "code": 100, "error_subcode": 33, "message": "none" } });
+            (StatusCode::BAD_REQUEST, Json(error)).into_response()
+        }
+    }
+}
+
+async fn download(
+    State((files, _)): State<(Files, String)>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Response {
+    match files.lock().iter().find(|(known, _)| *known == id) {
+        Some((_, file)) if admitted(&headers) => file.bytes.clone().into_response(),
+        _ => StatusCode::NOT_FOUND.into_response(),
     }
 }
 

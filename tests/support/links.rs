@@ -95,6 +95,8 @@ impl Links {
     pub fn lead_to(&self, cluster: &mut Cluster) {
         for (node, address) in cluster.nodes.iter_mut().zip(&self.addresses) {
             node.advertise = Some(*address);
+            // Encrypted, a connection names nobody who dials.
+            node.env.push(("BOTMESH_TLS".to_owned(), "off".to_owned()));
         }
         self.targets.send_replace(cluster.nodes.iter().map(|node| node.cluster).collect());
     }

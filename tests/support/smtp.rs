@@ -113,6 +113,11 @@ impl Smtp {
         self.inner.faults.lock().push_back(fault);
     }
 
+    /// Faults that no mail has met yet.
+    pub fn left(&self) -> usize {
+        self.inner.faults.lock().len()
+    }
+
     /// From now on it says nothing to whoever gave it a mail, until told otherwise.
     pub fn hold(&self, held: bool) {
         self.inner.held.send_replace(held);
@@ -161,13 +166,19 @@ impl SmtpInner {
             let upper = line.to_ascii_uppercase();
             let said = |prefix: &str| upper.starts_with(prefix);
             let answer = if said("EHLO ") {
-                "250-mx.example\r\n250-8BITMIME\r\n250-SMTPUTF8\r\n250 AUTH PLAIN"
+                "250-mx.example\r\n250-8BITMIME\r\n250-SMTPUTF8\r\n250 AUTH PLAIN XOAUTH2"
             } else if said("HELO ") || said("NOOP") {
                 "250 mx.example"
             } else if said("AUTH PLAIN ") {
                 // "\0shop\0secret"
                 match &line[11..] {
                     "AHNob3AAc2VjcmV0" => "235 2.7.0 welcome",
+                    _ => "535 5.7.8 no",
+                }
+            } else if said("AUTH XOAUTH2 ") {
+                // "user=shop\x01auth=Bearer t0ken\x01\x01"
+                match &line[13..] {
+                    "dXNlcj1zaG9wAWF1dGg9QmVhcmVyIHQwa2VuAQE=" => "235 2.7.0 welcome",
                     _ => "535 5.7.8 no",
                 }
             } else if said("MAIL FROM:<") {

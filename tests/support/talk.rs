@@ -129,6 +129,11 @@ impl Chat {
         }
     }
 
+    /// Its name, with which the ids of its messages begin.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
     /// How many messages were taken.
     pub fn said(&self) -> usize {
         self.said.len()

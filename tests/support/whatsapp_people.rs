@@ -345,3 +345,39 @@ pub fn picture(caption: &str) -> wa::Message {
         wa::message::ImageMessage { caption: Some(caption.to_owned()), ..Default::default() };
     wa::Message { image_message: MessageField::some(image), ..Default::default() }
 }
+
+/// What the phone hands over of a message that the device asked it for.
+pub fn handed_over(from: &str, id: &str, message: wa::Message) -> wa::Message {
+    use wa::message::peer_data_operation_request_response_message::PeerDataOperationResult;
+    use wa::message::peer_data_operation_request_response_message::peer_data_operation_result::PlaceholderMessageResendResponse;
+    use wa::message::{PeerDataOperationRequestResponseMessage, ProtocolMessage};
+
+    let key = wa::MessageKey {
+        remote_jid: Some(format!("{from}@s.whatsapp.net")),
+        from_me: Some(false),
+        id: Some(id.to_owned()),
+        ..Default::default()
+    };
+    let whole = wa::WebMessageInfo {
+        key: MessageField::some(key),
+        message: MessageField::some(message),
+        message_timestamp: Some(1_700_000_000),
+        ..Default::default()
+    };
+    let resent =
+        PlaceholderMessageResendResponse { web_message_info_bytes: Some(whole.encode_to_vec()) };
+    let result = PeerDataOperationResult {
+        placeholder_message_resend_response: MessageField::some(resent),
+        ..Default::default()
+    };
+    let response = PeerDataOperationRequestResponseMessage {
+        stanza_id: Some("asked".to_owned()),
+        peer_data_operation_result: vec![result],
+        ..Default::default()
+    };
+    let protocol = ProtocolMessage {
+        peer_data_operation_request_response_message: MessageField::some(response),
+        ..Default::default()
+    };
+    wa::Message { protocol_message: MessageField::some(protocol), ..Default::default() }
+}

@@ -178,6 +178,29 @@ impl<'c, S> Ask<'c, S, String> {
     }
 }
 
+impl<'c, S> Ask<'c, S, String> {
+    /// Takes yes (`None`), or one of these.
+    pub(crate) fn yes_or<T, W>(
+        self,
+        others: impl IntoIterator<Item = (W, T)>,
+    ) -> Ask<'c, S, Option<T>>
+    where
+        T: Clone + Send + Sync + 'static,
+        W: Into<Button>,
+    {
+        let words = yes_and_no::of(self.convo.lang().as_deref());
+        let yes = (Button::from(words.title(true)), None);
+        let others = others.into_iter().map(|(button, value)| (button.into(), Some(value)));
+        let Ask { convo, question, read } = self.one_of([yes].into_iter().chain(others));
+        let read: Reader<Option<T>> = Box::new(move |message| {
+            let yes = message.choice().is_none() && words.read(&message.text) == Some(true);
+            let value = read(message);
+            Box::pin(async move { if yes { Ok(None) } else { value.await } })
+        });
+        Ask { convo, question, read }
+    }
+}
+
 fn owned(content: &Content) -> Vec<(String, String)> {
     let choices = content.choices().into_iter();
     choices.map(|(id, title)| (id.to_owned(), title.to_owned())).collect()
@@ -304,6 +327,7 @@ async fn asked<T: Send + 'static>(
     let mut said = asked.content.clone();
     loop {
         core.asks(&said);
+        said.is_question = true;
         core.say(said).await?;
         let Some(message) = core.answer(question, within).await? else { return Ok(None) };
         match read(message).await {
@@ -321,11 +345,11 @@ async fn asked<T: Send + 'static>(
     }
 }
 
-type Answer<'c, T> = Pin<Box<dyn Future<Output = Result<T, ConvoError>> + Send + 'c>>;
+type AnswerFuture<'c, T> = Pin<Box<dyn Future<Output = Result<T, ConvoError>> + Send + 'c>>;
 
 impl<'c, S: Send, T: Send + 'static> IntoFuture for Ask<'c, S, T> {
     type Output = Result<T, ConvoError>;
-    type IntoFuture = Answer<'c, T>;
+    type IntoFuture = AnswerFuture<'c, T>;
 
     fn into_future(self) -> Self::IntoFuture {
         // Only the shared record crosses the await, so `T` and the state need not be `Sync`.
@@ -343,7 +367,7 @@ impl<'c, S: Send, T: Send + 'static> IntoFuture for Ask<'c, S, T> {
 
 impl<'c, S: Send, T: Send + 'static> IntoFuture for Within<'c, S, T> {
     type Output = Result<Option<T>, ConvoError>;
-    type IntoFuture = Answer<'c, Option<T>>;
+    type IntoFuture = AnswerFuture<'c, Option<T>>;
 
     fn into_future(self) -> Self::IntoFuture {
         let core = self.ask.convo.core().clone();

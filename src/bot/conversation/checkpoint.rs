@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::core::{Core, FirstAnswer, MidStep, StepPosition, Wait};
 use super::flow::AnyFlow;
+use super::trail::Trail;
 use crate::bot::events::Interruption;
 use crate::store::{RowKey, Table};
 use crate::types::{ChatKey, Message, TicketId};
@@ -46,7 +47,7 @@ pub(crate) struct Checkpoint {
     pub(crate) waits: Option<Waits>,
     /// The answer to the step's first question, kept while the step goes on (guarantee C8).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) answer: Option<Kept>,
+    pub(crate) answer: Option<KeptAnswer>,
     /// The journaled message under whose turn this was written, where it is not acknowledged yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ticket: Option<TicketId>,
@@ -59,6 +60,12 @@ pub(crate) struct Checkpoint {
     /// The state it began with, for a fallback that begins anew.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) initial: Option<Value>,
+    /// The visit at which the message of `ticket` came.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) came_at: Option<u32>,
+    /// The way it came.
+    #[serde(default, skip_serializing_if = "Trail::is_empty")]
+    pub(crate) trail: Trail,
 }
 
 fn first_version() -> u32 {
@@ -81,7 +88,7 @@ fn is_zero(number: &u32) -> bool {
 
 /// A kept answer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Kept {
+pub(crate) struct KeptAnswer {
     /// What had been said in this visit when it came.
     pub(crate) sends: u32,
     /// Answers its question had refused before it.
@@ -181,13 +188,29 @@ impl Checkpoint {
             ephemeral,
             stub,
             initial: writing.initial.cloned(),
+            came_at: writing.ticket.and(core.came_at()),
+            trail: if stub.is_some() { Trail::default() } else { core.trail() },
         })
     }
 
     /// The same, but its step runs again from its start and asks anew.
     pub(crate) fn asking_again(self) -> Self {
-        let answer = Kept { sends: 0, tries: 0, message: None, again: true, unkept: false };
+        let answer = KeptAnswer { sends: 0, tries: 0, message: None, again: true, unkept: false };
         Self { waits: None, answer: Some(answer), ..self }
+    }
+
+    /// The same, gone back by a step, which runs again from its start.
+    pub(crate) fn back(mut self) -> Self {
+        if let Some(to) = self.trail.back() {
+            (self.step, self.state) = (to.step, to.state);
+        }
+        self.at_its_start()
+    }
+
+    /// The same, but its step runs from its start, as a visit of its own: so nothing it says is taken for said.
+    pub(crate) fn at_its_start(self) -> Self {
+        let question = self.waits.map_or(1, |waits| waits.question.max(1));
+        Self { waits: Some(Waits { question, tries: 0 }), answer: None, ..self }
     }
 
     pub(crate) fn encode(&self) -> Result<Vec<u8>, String> {
@@ -211,20 +234,20 @@ impl Checkpoint {
     }
 }
 
-fn kept(stand: &StepPosition, writing: &Writing<'_>) -> Option<Kept> {
+fn kept(stand: &StepPosition, writing: &Writing<'_>) -> Option<KeptAnswer> {
     let FirstAnswer::Answered { message, sends, tries } = &stand.first else { return None };
     let (sends, tries) = (*sends, *tries);
     let message: &Arc<Message> = message;
     // The journal has it; only what hooks made of it has to be kept here.
     if writing.ticket.is_some() && !writing.hooked {
-        return Some(Kept { sends, tries, message: None, again: false, unkept: false });
+        return Some(KeptAnswer { sends, tries, message: None, again: false, unkept: false });
     }
     let bytes = serde_json::to_vec(&**message).map_or(usize::MAX, |bytes| bytes.len());
     let fits = bytes <= writing.answer_bytes_max;
     let message = fits.then(|| Message::clone(message));
     // With a journaled message what is lost is the hooks' work, and they run again.
     let (again, unkept) = (!fits && writing.ticket.is_none(), !fits && writing.ticket.is_some());
-    Some(Kept { sends, tries, message, again, unkept })
+    Some(KeptAnswer { sends, tries, message, again, unkept })
 }
 
 #[cfg(test)]

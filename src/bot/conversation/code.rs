@@ -11,7 +11,7 @@ use super::convo::Convo;
 use super::core::Core;
 use super::flow_id::State;
 use super::script::{Dialogue, Script};
-use super::steps::{Next, Steps, Way};
+use super::steps::{Next, Steps, Transition};
 use crate::bot::error::BoxError;
 
 /// A conversation under way. Dropping it cuts it.
@@ -31,7 +31,7 @@ pub(crate) enum Ended {
 }
 
 /// Where a conversation begins.
-pub(crate) enum From {
+pub(crate) enum StartPoint {
     /// At the first step, with this state (an `S`).
     Entry(Box<dyn Any + Send + Sync>),
     /// At the first step, with this stored state.
@@ -71,7 +71,7 @@ pub(crate) type Migrate<S> = Arc<dyn Fn(Value) -> Option<S> + Send + Sync>;
 /// Code whose state's type is forgotten.
 pub(crate) trait AnyCode: Send + Sync {
     fn steps(&self) -> Vec<&'static str>;
-    fn begin(&self, core: Arc<Core>, from: From) -> Result<Running, BeginError>;
+    fn begin(&self, core: Arc<Core>, from: StartPoint) -> Result<Running, BeginError>;
     fn encode(&self, state: &(dyn Any + Send + Sync)) -> Option<Value>;
 }
 
@@ -118,14 +118,16 @@ impl<S: State> AnyCode for Typed<S> {
         self.code.steps()
     }
 
-    fn begin(&self, core: Arc<Core>, from: From) -> Result<Running, BeginError> {
+    fn begin(&self, core: Arc<Core>, from: StartPoint) -> Result<Running, BeginError> {
         match from {
-            From::Entry(state) => {
+            StartPoint::Entry(state) => {
                 let state = state.downcast::<S>().map_err(|_| BeginError::OtherState)?;
                 self.code.begin(core, None, *state)
             }
-            From::Start { state, same } => self.code.begin(core, None, self.decode(state, same)?),
-            From::Checkpoint { step, state, same } => {
+            StartPoint::Start { state, same } => {
+                self.code.begin(core, None, self.decode(state, same)?)
+            }
+            StartPoint::Checkpoint { step, state, same } => {
                 // Asked first, so that a step that is gone is called that.
                 if !self.code.steps().contains(&step.as_str()) {
                     return Err(BeginError::UnknownStep);
@@ -178,13 +180,21 @@ where
     let mut convo = Convo::new(state, core.clone());
     loop {
         at = match script.clone().run(at, &mut convo).await {
-            Ok(Next(Way::End)) => return Ended::End,
-            Ok(Next(Way::Switch)) => return Ended::Switch,
-            Ok(Next(Way::Goto(step))) => step,
-            Ok(Next(Way::Following)) => match at.following() {
-                Some(step) => step,
-                None => return Ended::End,
-            },
+            Ok(Next(Transition::End)) => return Ended::End,
+            Ok(Next(Transition::Switch)) => return Ended::Switch,
+            Ok(Next(Transition::Goto(step))) => step,
+            Ok(Next(Transition::Correct(step))) => {
+                core.return_to(at.name());
+                step
+            }
+            Ok(Next(Transition::Following)) => {
+                // What was corrected returns to the step that asked for it.
+                let asked = core.returns_to().and_then(|asked| K::named(&asked));
+                match asked.or_else(|| at.following()) {
+                    Some(step) => step,
+                    None => return Ended::End,
+                }
+            }
             Err(error) => return Ended::Failed(error),
         };
         if !core.enter_step(at.name(), encoded(&convo.state)) {

@@ -2,14 +2,17 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
 
 use super::ask::Ask;
 use super::core::{Core, Idle};
 use super::flow_id::{Entering, FlowId, State};
 use super::steps::{Next, Steps};
 use crate::bot::error::{ConvoError, EnterError, Result};
-use crate::content::{Contact, Content, File, Location, Received};
+use crate::bot::user_state::{SharedState, UserState};
+use crate::content::{Button, Contact, Content, File, Location, Received};
 use crate::types::{ChatKey, Message};
 
 /// A conversation, lent to one of its steps.
@@ -72,6 +75,13 @@ impl<S> Convo<S> {
         })
     }
 
+    /// Loads a file that was sent: what [`Convo::ask_media`] yields. One that has more than so many bytes is not
+    /// read to its end.
+    pub async fn media(&self, file: &File, bytes_max: u64) -> Result<Bytes> {
+        let scope = self.core.scope()?;
+        Ok(scope.load_file(file, bytes_max).await?)
+    }
+
     /// Asks for a place, and again until one comes.
     pub fn ask_location(&mut self, question: impl Into<Content>) -> Ask<'_, S, Location> {
         Ask::new(self, question.into(), |message| match message.received() {
@@ -95,12 +105,61 @@ impl<S> Convo<S> {
         self.core.set_idle(after, idle);
     }
 
+    /// Shows that the bot writes, for work that takes a while. Platforms that have no such thing show nothing.
+    pub async fn typing(&self) -> Result<(), ConvoError> {
+        Ok(self.core.scope()?.typing().await?)
+    }
+
+    /// Says something in another chat. Said once, also where this step has to run again.
+    pub async fn post(&mut self, chat: &ChatKey, content: impl Into<Content>) -> Result {
+        let scope = self.core.scope()?;
+        match self.core.next_post() {
+            Some(id) => scope.post(id, chat, content.into()).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Says something in this chat at that time. The key is yours: the same one again moves the reminder and
+    /// changes what it says.
+    pub async fn remind(&self, key: &str, at: SystemTime, content: impl Into<Content>) -> Result {
+        let (scope, content) = (self.core.scope()?, content.into());
+        match self.core.is_replaying() {
+            true => Ok(()),
+            false => scope.remind(key, Some((at, content))).await,
+        }
+    }
+
+    /// Takes a reminder back.
+    pub async fn cancel_reminder(&self, key: &str) -> Result {
+        let scope = self.core.scope()?;
+        if self.core.is_replaying() { Ok(()) } else { scope.remind(key, None).await }
+    }
+
+    /// This user's state, as [`Ctx::user`](crate::bot::context::Ctx::user) has it.
+    pub fn user<T: State + Default>(&self) -> Result<UserState<'_, T>, ConvoError> {
+        let scope = self.core.scope()?;
+        let chat = scope.chat().clone();
+        Ok(UserState::new(scope, &chat))
+    }
+
+    /// State that all chats share, by its name. See [`Ctx::shared`](crate::bot::context::Ctx::shared).
+    pub fn shared<T: State + Default>(&self, name: &str) -> Result<SharedState<T>, ConvoError> {
+        Ok(SharedState::new(self.core.scope()?, name))
+    }
+
+    /// A person takes this chat over, from the next message on; this conversation waits as it is. See
+    /// [`BotHandle::hand_to_person`](crate::bot::handle::BotHandle::hand_to_person).
+    pub async fn hand_to_person(&self) -> Result {
+        let scope = self.core.scope()?;
+        if self.core.is_replaying() { Ok(()) } else { scope.hand_to_person().await }
+    }
+
     /// Waits. Longer than `settle` is refused: the step would be cut and run again for ever.
     pub async fn sleep(&mut self, time: Duration) -> Result<(), ConvoError> {
         let scope = self.core.scope()?;
-        let settle = scope.settle();
-        if time >= settle {
-            return Err(ConvoError::SleepTooLong { asked: time, settle });
+        let limit = scope.step_timeout();
+        if time >= limit {
+            return Err(ConvoError::SleepTooLong { asked: time, settle: limit });
         }
         scope.sleep(time).await;
         self.check()
@@ -120,6 +179,31 @@ impl<S> Convo<S> {
     /// questions.
     pub fn check(&self) -> Result<(), ConvoError> {
         self.core.scope().map(|_| ())
+    }
+
+    /// Shows what was answered, with a yes and these for what may be wrong. Yes goes on to the step that follows;
+    /// another leads to its step, whose [`next`](Convo::next) returns here.
+    ///
+    /// ```no_run
+    /// # use botmesh::bot::{Convo, Next, Result};
+    /// # botmesh::steps! { enum At { Name, Guests, Check, Book } }
+    /// # async fn step(c: &mut Convo<(String, u32)>) -> Result<Next<At>> {
+    /// // At::Check =>
+    /// let summary = format!("{}, {} guests. Is that right?", c.state.0, c.state.1);
+    /// c.review(summary, [("Name", At::Name), ("Guests", At::Guests)]).await
+    /// # }
+    /// ```
+    pub async fn review<K: Steps, B: Into<Button>>(
+        &mut self,
+        summary: impl Into<Content>,
+        parts: impl IntoIterator<Item = (B, K)>,
+    ) -> Result<Next<K>>
+    where
+        S: Send,
+    {
+        let asked = self.ask(summary).yes_or(parts);
+        let wrong = asked.await?;
+        Ok(wrong.map_or_else(Next::following, Next::correct))
     }
 
     /// On to the step that follows; past the last one the conversation ends.

@@ -22,91 +22,13 @@ use serde_json::Value;
 
 use super::flow_id::Entering;
 use super::lent_turn::LentTurn;
+pub(crate) use super::position::{FirstAnswer, MidStep, StepPosition, Wait};
+use super::trail::{Passed, Trail};
 use crate::bot::error::ConvoError;
 use crate::clock::BootInstant;
 use crate::content::Content;
 use crate::coordinator::error::LostReason;
 use crate::types::Message;
-
-/// Where a conversation stands; what a checkpoint is made of.
-#[derive(Clone, Debug)]
-pub(crate) struct StepPosition {
-    /// The step's name.
-    pub(crate) step: &'static str,
-    /// Counts the entries into steps of this conversation.
-    pub(crate) visit: u32,
-    /// The state when the step was entered, or why it does not serialise.
-    pub(crate) state: Result<Value, String>,
-    /// Things said in this visit.
-    pub(crate) sends: u32,
-    /// Questions begun in this visit.
-    pub(crate) questions: u32,
-    /// What became of the first of them.
-    pub(crate) first: FirstAnswer,
-    /// Where it waits.
-    pub(crate) waits: Option<Wait>,
-}
-
-impl StepPosition {
-    fn entered(step: &'static str, visit: u32, state: Result<Value, String>) -> Self {
-        Self { step, visit, state, sends: 0, questions: 0, first: FirstAnswer::Open, waits: None }
-    }
-
-    /// What is worth a checkpoint of its own in the middle of a turn; `None` while it waits, and
-    /// past the answer to a later question, which no checkpoint holds (guarantee C9).
-    pub(crate) fn midway(&self) -> Option<MidStep> {
-        match (&self.first, self.questions) {
-            _ if self.waits.is_some() => None,
-            (FirstAnswer::Open, 0) => Some(MidStep::Entered),
-            (FirstAnswer::Answered { .. }, 1) => Some(MidStep::Answered),
-            _ => None,
-        }
-    }
-}
-
-/// See [`StepPosition::midway`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MidStep {
-    /// The step was entered and has no answer yet.
-    Entered,
-    /// Its first question was answered.
-    Answered,
-}
-
-/// The first question of a step.
-#[derive(Clone, Debug)]
-pub(crate) enum FirstAnswer {
-    /// Not answered yet.
-    Open,
-    /// Answered by this message, when so much had been said.
-    Answered { message: Arc<Message>, sends: u32, tries: u32 },
-    /// Its wait ended without one.
-    TimedOut,
-}
-
-/// One wait for an answer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Wait {
-    /// The question, from 0 in its step.
-    pub(crate) question: u32,
-    /// Answers it refused before.
-    pub(crate) tries: u32,
-    /// Tells this wait from those before it.
-    pub(crate) number: u64,
-    /// When it ends without an answer.
-    until: Option<BootInstant>,
-    /// Whether the question itself asked for that end, and goes on with `None`.
-    own_end: bool,
-    /// When its watchdog speaks.
-    idle_at: Option<BootInstant>,
-}
-
-impl Wait {
-    /// When something is due; to be asked again then.
-    fn due_at(&self) -> Option<BootInstant> {
-        self.until.into_iter().chain(self.idle_at).min()
-    }
-}
 
 /// What a wait gets.
 #[derive(Clone, Debug)]
@@ -185,8 +107,15 @@ struct Inner {
     switch: Option<Entering>,
     // A question gave up and nothing was done about it since.
     exhausted: bool,
-    // What was asked last.
+    // What was asked last, and what the last answer was to.
     question: Option<Content>,
+    answered: Option<Content>,
+    // Said in other chats in this step, since the message at work came.
+    posts: u32,
+    // The message at work, and the visit at which it came.
+    origin: String,
+    came_at: Option<u32>,
+    trail: Trail,
 }
 
 /// See the module.
@@ -206,6 +135,7 @@ impl Core {
         visit: u32,
         replay: Option<Replay>,
         timeout: Option<Duration>,
+        trail: Trail,
     ) -> Arc<Self> {
         Arc::new(Self {
             id,
@@ -223,6 +153,11 @@ impl Core {
                 switch: None,
                 exhausted: false,
                 question: None,
+                answered: None,
+                posts: 0,
+                origin: String::new(),
+                came_at: None,
+                trail,
             }),
         })
     }
@@ -295,6 +230,12 @@ impl Core {
     pub(crate) fn lend(&self, scope: Arc<dyn LentTurn>, given: Vec<Given>) {
         let mut inner = self.inner.lock();
         inner.heard.get_or_insert_with(|| Arc::new(scope.message().clone()));
+        if inner.origin != scope.origin() {
+            let resumed = inner.origin.is_empty().then_some(inner.came_at).flatten();
+            scope.origin().clone_into(&mut inner.origin);
+            inner.came_at = resumed.or(Some(inner.stand.visit));
+            inner.posts = 0;
+        }
         inner.scope = Some(scope);
         if !given.is_empty() {
             inner.stand.waits = None;
@@ -347,13 +288,44 @@ impl Core {
         if !inner.stand.step.is_empty() {
             inner.leave_replay();
         }
+        let now = &mut *inner;
+        // One that asked nothing would lead on at once.
+        if now.stand.questions > 0 {
+            now.trail.leave(now.stand.step, &now.stand.state);
+        }
+        now.trail.enter(step);
         let visit = inner.stand.visit + 1;
         inner.stand = StepPosition::entered(step, visit, state);
         inner.idle = None;
+        inner.posts = 0;
         match &inner.scope {
             Some(scope) => scope.step_started(),
             None => true,
         }
+    }
+
+    /// The way it came.
+    pub(crate) fn trail(&self) -> Trail {
+        self.inner.lock().trail.clone()
+    }
+
+    /// Where to go back to, and the way that is left then: the step at work, where there was none before.
+    /// `None` where its state is not known.
+    pub(crate) fn back(&self) -> Option<(Passed, Trail)> {
+        let inner = self.inner.lock();
+        let mut trail = inner.trail.clone();
+        let here = || Some(Passed::new(inner.stand.step, inner.stand.state.clone().ok()?));
+        Some((trail.back().or_else(here)?, trail))
+    }
+
+    /// The step that the one at work returns to.
+    pub(crate) fn returns_to(&self) -> Option<String> {
+        self.inner.lock().trail.returns_to.clone()
+    }
+
+    /// The next step returns to this one.
+    pub(crate) fn return_to(&self, step: &str) {
+        self.inner.lock().trail.returns_to = Some(step.to_owned());
     }
 
     /// A question begins.
@@ -375,6 +347,14 @@ impl Core {
     pub(crate) fn question(&self) -> Option<Content> {
         let inner = self.inner.lock();
         inner.question.clone().filter(|_| inner.stand.waits.is_some())
+    }
+
+    /// Whether a message is a further picture of an album that has answered another question already.
+    pub(crate) fn is_rest_of_album(&self, message: &Message) -> bool {
+        let inner = self.inner.lock();
+        let album = |of: &Message| of.extra.get("album").filter(|id| !id.is_null()).cloned();
+        let same = |last: &Arc<Message>| album(last).is_some() && album(last) == album(message);
+        inner.heard.as_ref().is_some_and(same) && inner.question != inner.answered
     }
 
     /// A question gave up.
@@ -418,6 +398,36 @@ impl Core {
         }
         let (step, visit) = (inner.stand.step, inner.stand.visit);
         Some(format!("{}/{}/{step}.{visit}/{number}", scope.chat(), self.id))
+    }
+
+    /// The id of something said elsewhere, which a step run again makes again.
+    ///
+    /// Steps are counted from the one that the message at work came to: that is the same wherever it is
+    /// handled again. `None` where it was done before.
+    pub(crate) fn next_post(&self) -> Option<String> {
+        let mut inner = self.inner.lock();
+        if inner.replay.is_some() {
+            return None;
+        }
+        inner.posts += 1;
+        let StepPosition { step, visit, .. } = inner.stand;
+        let since = visit.saturating_sub(inner.came_at.unwrap_or(visit));
+        Some(format!("by-{}-{step}.{since}-{}", inner.origin, inner.posts))
+    }
+
+    /// Whether what runs now ran before, up to the question that its checkpoint waited at.
+    pub(crate) fn is_replaying(&self) -> bool {
+        self.inner.lock().replay.is_some()
+    }
+
+    /// The visit at which the message at work came.
+    pub(crate) fn came_at(&self) -> Option<u32> {
+        self.inner.lock().came_at
+    }
+
+    /// It came earlier than this conversation's code was begun here.
+    pub(crate) fn has_come_at(&self, visit: Option<u32>) {
+        self.inner.lock().came_at = visit;
     }
 
     /// Says something, unless it was said before.
@@ -496,6 +506,7 @@ impl Inner {
         let (taken, first) = match given {
             Given::Message(message) => {
                 self.heard = Some(message.clone());
+                self.answered = self.question.clone();
                 let (sends, tries) = (self.stand.sends, question.tries);
                 (Some(message.clone()), FirstAnswer::Answered { message, sends, tries })
             }

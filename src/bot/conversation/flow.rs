@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::code::{AnyCode, BeginError, From, Migrate, Running, Scripted, Talk, Typed};
+use super::code::{AnyCode, BeginError, Migrate, Running, Scripted, StartPoint, Talk, Typed};
 use super::convo::Convo;
 use super::core::Core;
 use super::fingerprint;
@@ -16,6 +16,7 @@ use super::flow_id::{FlowId, State};
 use super::script::{Dialogue, Script};
 use super::steps::{Next, Steps};
 use crate::bot::error::{Result, panic_text};
+use crate::content::is_same_word;
 
 /// A flow, before it is given to [`BotBuilder::flow`](crate::bot::builder::BotBuilder::flow).
 ///
@@ -24,7 +25,7 @@ use crate::bot::error::{Result, panic_text};
 /// again, so do it last in its step, or make it harmless to repeat.
 pub struct Flow<S> {
     code: Typed<S>,
-    plan: Plan,
+    plan: FlowOptions,
     state: PhantomData<fn(S)>,
 }
 
@@ -36,13 +37,15 @@ impl<S> fmt::Debug for Flow<S> {
 
 /// What is said about a flow besides its code.
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct FlowOptions {
     pub(crate) name: &'static str,
     pub(crate) persistent: bool,
     /// One function without steps: it can be left a note about, not continued.
     pub(crate) stackful: bool,
     /// The words that cancel, and what is said then.
     pub(crate) cancel: Vec<(String, String)>,
+    /// The words that go back by a step.
+    pub(crate) back: Vec<String>,
     /// How long a question waits that says nothing else; the bot's own where `None`.
     pub(crate) timeout: Option<Duration>,
     /// What is said when that time is over.
@@ -50,17 +53,23 @@ pub(crate) struct Plan {
     pub(crate) version: u32,
 }
 
-impl Plan {
+impl FlowOptions {
     fn new(name: &'static str, stackful: bool) -> Self {
         Self {
             name,
             persistent: false,
             stackful,
             cancel: Vec::new(),
+            back: Vec::new(),
             timeout: None,
             timeout_text: None,
             version: 1,
         }
+    }
+
+    /// Whether somebody who says this wants to go back.
+    pub(crate) fn goes_back(&self, said: &str) -> bool {
+        !self.stackful && self.back.iter().any(|word| is_same_word(word, said))
     }
 }
 
@@ -88,7 +97,7 @@ impl<S: State> Flow<S> {
         F: Clone + AsyncFnOnce(K, &mut Convo<S>) -> Result<Next<K>> + for<'a> Script<'a, S, K>,
     {
         let code = Typed::new(Scripted { script, kinds: PhantomData::<fn(S, K)> });
-        Self { code, plan: Plan::new(id.name, false), state: PhantomData }
+        Self { code, plan: FlowOptions::new(id.name, false), state: PhantomData }
     }
 
     /// A conversation that is one function from beginning to end, without steps: what
@@ -101,7 +110,7 @@ impl<S: State> Flow<S> {
         F: Clone + AsyncFnOnce(&mut Convo<S>) -> Result + for<'a> Dialogue<'a, S>,
     {
         let code = Typed::new(Talk { dialogue, kinds: PhantomData::<fn(S)> });
-        Self { code, plan: Plan::new(id.name, true), state: PhantomData }
+        Self { code, plan: FlowOptions::new(id.name, true), state: PhantomData }
     }
 
     /// Its checkpoint is kept until it ends: any replica continues it, after any restart. Says
@@ -117,6 +126,14 @@ impl<S: State> Flow<S> {
     #[must_use]
     pub fn cancel_on(mut self, word: impl Into<String>, reply: impl Into<String>) -> Self {
         self.plan.cancel.push((word.into(), reply.into()));
+        self
+    }
+
+    /// This word goes back by a step, at any question and however it is typed: the step before asks again, from
+    /// the state that it had. May be called again, for other words. Says nothing to a conversation of one piece.
+    #[must_use]
+    pub fn back_on(mut self, word: impl Into<String>) -> Self {
+        self.plan.back.push(word.into());
         self
     }
 
@@ -179,7 +196,7 @@ impl<S: State> Flow<S> {
 #[derive(Clone)]
 pub(crate) struct AnyFlow {
     code: Arc<dyn AnyCode>,
-    pub(crate) plan: Plan,
+    pub(crate) plan: FlowOptions,
     /// Version, step names in order and the state's shape, hashed: texts do not count (guarantee C6).
     pub(crate) fingerprint: Arc<str>,
 }
@@ -191,7 +208,7 @@ impl AnyFlow {
 
     /// Runs the author's code that reads and writes the state: a panic in it is caught here like
     /// one of a step, which nothing outlives that it left half done.
-    pub(crate) fn begin(&self, core: Arc<Core>, from: From) -> Result<Running, BeginError> {
+    pub(crate) fn begin(&self, core: Arc<Core>, from: StartPoint) -> Result<Running, BeginError> {
         catch_unwind(AssertUnwindSafe(|| self.code.begin(core, from))).unwrap_or_else(|panic| {
             let why = format!("its code panicked: {}", panic_text(&*panic));
             Err(BeginError::Undecodable(why))

@@ -1,23 +1,29 @@
 //! What a conversation may ask of the turn it is lent.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 
-use crate::bot::error::ReplyError;
+use crate::bot::error::{ReplyError, Result};
+use crate::bot::user_state::Rows;
 use crate::clock::BootInstant;
-use crate::content::Content;
+use crate::content::{Content, File};
 use crate::coordinator::LostReason;
+use crate::provider::FileError;
 use crate::types::{ChatKey, Message};
 
 /// See the module. Implemented by [`Scope`](crate::bot::turn::scope::Scope).
 #[async_trait]
-pub(crate) trait LentTurn: Send + Sync {
+pub(crate) trait LentTurn: Rows {
     /// Whether it may still act.
     fn check(&self) -> Result<(), LostReason>;
 
     /// The message under whose turn the conversation runs.
     fn message(&self) -> &Message;
+
+    /// Stable name of that message, the same at each attempt.
+    fn origin(&self) -> &str;
 
     /// The chat.
     fn chat(&self) -> &ChatKey;
@@ -26,7 +32,7 @@ pub(crate) trait LentTurn: Send + Sync {
     fn now(&self) -> BootInstant;
 
     /// How long a step may take.
-    fn settle(&self) -> Duration;
+    fn step_timeout(&self) -> Duration;
 
     /// Whether a flow of this name can be entered.
     fn knows_flow(&self, name: &str) -> bool;
@@ -36,6 +42,21 @@ pub(crate) trait LentTurn: Send + Sync {
 
     /// Waits, by the bot's clock.
     async fn sleep(&self, time: Duration);
+
+    /// Shows that the bot writes.
+    async fn typing(&self) -> Result<(), ReplyError>;
+
+    /// Loads a file that somebody sent in the chat.
+    async fn load_file(&self, file: &File, bytes_max: u64) -> Result<Bytes, FileError>;
+
+    /// Says something in another chat; the n-th time in this conversation's step.
+    async fn post(&self, id: String, chat: &ChatKey, content: Content) -> Result<()>;
+
+    /// Sets the reminder of a key for this chat, or cancels it (`None`).
+    async fn remind(&self, key: &str, what: Option<(SystemTime, Content)>) -> Result<()>;
+
+    /// A person takes the chat over.
+    async fn hand_to_person(&self) -> Result<()>;
 
     /// Says something under a stable id.
     async fn send(&self, id: String, content: Content) -> Result<(), ReplyError>;

@@ -16,8 +16,10 @@ pub(crate) mod fingerprint;
 pub(crate) mod flow;
 pub(crate) mod flow_id;
 pub(crate) mod lent_turn;
+pub(crate) mod position;
 pub(crate) mod script;
 pub(crate) mod steps;
+pub(crate) mod trail;
 pub(crate) mod yes_and_no;
 
 pub use ask::{Ask, Verify, Within};

@@ -62,12 +62,14 @@ macro_rules! steps {
 /// Where a step goes next; made by [`Convo::next`], [`Convo::goto`],
 /// [`Convo::switch`] and [`Convo::end`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Next<K>(pub(crate) Way<K>);
+pub struct Next<K>(pub(crate) Transition<K>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way<K> {
+pub(crate) enum Transition<K> {
     Following,
     Goto(K),
+    /// To this step, and back here from it.
+    Correct(K),
     /// Another conversation; which one, the [`Core`] keeps.
     Switch,
     End,
@@ -75,15 +77,18 @@ pub(crate) enum Way<K> {
 
 impl<K> Next<K> {
     pub(crate) fn following() -> Self {
-        Self(Way::Following)
+        Self(Transition::Following)
     }
     pub(crate) fn goto(step: K) -> Self {
-        Self(Way::Goto(step))
+        Self(Transition::Goto(step))
+    }
+    pub(crate) fn correct(step: K) -> Self {
+        Self(Transition::Correct(step))
     }
     pub(crate) fn switch() -> Self {
-        Self(Way::Switch)
+        Self(Transition::Switch)
     }
     pub(crate) fn end() -> Self {
-        Self(Way::End)
+        Self(Transition::End)
     }
 }

@@ -8,19 +8,23 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
-use super::intake::{WAITING_MAX, Waiting};
+use super::intake::{Begun, PendingDelivery, WAITING_MAX};
+use super::later::Later;
 use super::record::{OWN_KINDS, admit};
 use crate::bot::error::RuntimeError;
 use crate::bot::events::Event;
 use crate::bot::runtime::services::Phase;
 use crate::bot::runtime::services::Services;
+use crate::clock::BootInstant;
 use crate::coordinator::error::CoordinationError;
 use crate::coordinator::{Admission, Admit, Lead};
+use crate::machine::reply::Limit;
 use crate::provider::{BadItem, DeliverError, Delivered, Inbox, Notice};
 use crate::store::{
-    Authority, CommitError, Consistency, Expect, Op, RekeyError, RowKey, Table, Taken,
+    Authority, BlobId, CommitError, Consistency, Expect, Op, RekeyError, RowKey, Table, Taken,
 };
 use crate::types::{ChatKey, Message, TicketId, VALUE_BYTES_MAX};
 
@@ -31,7 +35,7 @@ const BATCH_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 /// Rows of a provider's that are read at once.
 const KEPT_PAGE: usize = 16_384;
 
-fn unavailable(why: impl Into<String>) -> DeliverError {
+pub(crate) fn unavailable(why: impl Into<String>) -> DeliverError {
     DeliverError::Unavailable { why: why.into(), retry_after: Duration::from_secs(1) }
 }
 
@@ -41,6 +45,8 @@ pub(crate) struct BotInbox {
     /// In whose name an elected provider delivers. Weak: the guard's end is not its provider's to
     /// put off, and once it is gone what is delivered late is refused (guarantee D6).
     pub(crate) lead: Option<Weak<Lead>>,
+    /// What its chats had no room for.
+    pub(crate) later: Option<Arc<Later>>,
 }
 
 #[async_trait]
@@ -142,6 +148,19 @@ impl Inbox for BotInbox {
         Ok(found.map_err(|error| unavailable(error.to_string()))?.map(|row| row.value))
     }
 
+    async fn keep_file(&self, bytes: Bytes) -> Result<Option<BlobId>, DeliverError> {
+        match self.services.store.keep_file(bytes).await {
+            Ok(id) => Ok(Some(id)),
+            Err(CommitError::Unsupported { .. }) => Ok(None),
+            Err(error) => Err(unavailable(error.to_string())),
+        }
+    }
+
+    async fn file(&self, id: BlobId) -> Result<Option<Bytes>, DeliverError> {
+        let found = self.services.store.file(id).await;
+        found.map_err(|error| unavailable(error.to_string()))
+    }
+
     async fn rekey(&self, from: &ChatKey, to: &ChatKey, taken: Taken) -> Result<(), RekeyError> {
         self.services.rekey(from, to, taken).await
     }
@@ -186,6 +205,9 @@ impl BotInbox {
         if self.services.phase() > Phase::Open {
             return Err(unavailable("this replica is stopping; ask another"));
         }
+        if self.services.drain.refuses(self.services.clock.now()) {
+            return Err(unavailable("this replica is drained, to be stopped; ask another"));
+        }
         for message in messages {
             if message.kind.starts_with(OWN_KINDS) {
                 let why = format!("the kind {:?} is the bot's own", message.kind);
@@ -218,7 +240,7 @@ impl BotInbox {
         let (answer, answered) = oneshot::channel();
         let intake = &self.services.intake.sender;
         intake
-            .try_send(Waiting { messages, answer })
+            .try_send(PendingDelivery { messages, answer })
             .map_err(|_| unavailable(format!("{WAITING_MAX} deliveries wait already")))?;
         // The task drops an answer only where it ends: nothing of it was admitted then.
         answered.await.unwrap_or_else(|_| Err(unavailable("this replica is stopping")))
@@ -232,7 +254,28 @@ impl BotInbox {
         cursor: Option<(RowKey, Vec<u8>)>,
     ) -> Result<Vec<Delivered>, DeliverError> {
         let since = self.services.clock.now();
-        match self.services.coordinator.admit_under(lead, messages, cursor).await {
+        let later = self.later.as_ref().filter(|_| !messages.is_empty());
+        let Some((later, past)) = later.zip(cursor.clone()) else {
+            let admitted = self.services.coordinator.admit_under(lead, messages, cursor).await;
+            return self.admitted(admitted, since);
+        };
+        if !later.holds(&self.services, &messages).await? {
+            let asked = self.services.coordinator.admit_under(lead, messages.clone(), cursor);
+            match asked.await {
+                // The rest could not be acknowledged before what one chat has no room for.
+                Err(CoordinationError::Overloaded { .. }) => {}
+                admitted => return self.admitted(admitted, since),
+            }
+        }
+        self.keeping_full(lead, later, messages, past).await
+    }
+
+    fn admitted(
+        &self,
+        admitted: Result<Vec<Admission>, CoordinationError>,
+        since: BootInstant,
+    ) -> Result<Vec<Delivered>, DeliverError> {
+        match admitted {
             Ok(admissions) => {
                 self.services.intake.waits(admissions.iter().filter_map(waiting), since);
                 admissions.into_iter().map(|one| delivered(&self.services, one)).collect()
@@ -242,28 +285,57 @@ impl BotInbox {
         }
     }
 
+    /// Takes messages one by one, and keeps those whose chat has no room: who writes thousands faster than they
+    /// are handled keeps nobody else from being heard, and is heard later.
+    async fn keeping_full(
+        &self,
+        lead: &Lead,
+        later: &Later,
+        messages: Vec<Admit>,
+        cursor: (RowKey, Vec<u8>),
+    ) -> Result<Vec<Delivered>, DeliverError> {
+        let mut taken = Vec::with_capacity(messages.len());
+        for message in messages {
+            let one = std::slice::from_ref(&message);
+            if !later.holds(&self.services, one).await? {
+                let since = self.services.clock.now();
+                let asked = self.services.coordinator.admit_under(lead, one.to_vec(), None).await;
+                if !matches!(asked.as_deref(), Ok([Admission::Full(Limit::TicketsPerQueue)])) {
+                    taken.extend(self.admitted(asked, since)?);
+                    continue;
+                }
+            }
+            later.keep(&self.services, lead, &message).await?;
+            taken.push(Delivered { duplicate: false });
+        }
+        let moved = self.services.coordinator.admit_under(lead, Vec::new(), Some(cursor)).await;
+        self.admitted(moved, self.services.clock.now())?;
+        Ok(taken)
+    }
+
     async fn deliver_in_memory(
         &self,
         messages: Vec<Message>,
     ) -> Result<Vec<Delivered>, DeliverError> {
         let mut delivered = Vec::with_capacity(messages.len());
         for message in messages {
-            let known = self.services.intake.seen.lock().known(&message);
-            delivered.push(Delivered { duplicate: known.is_some() });
-            if let Some(same_body) = known {
-                duplicate(&self.services, same_body);
-                continue;
-            }
-            match self.services.coordinator.take_ticket(&message.chat).await {
-                Ok(ticket) => {
-                    let begin = self.services.begin_turn.get();
-                    begin.expect("set before anything is delivered")(ticket, message);
+            let taking = match self.services.intake.begin(message) {
+                Begun::New(taking) => taking,
+                Begun::Known { same_body } => {
+                    duplicate(&self.services, same_body);
+                    delivered.push(Delivered { duplicate: true });
+                    continue;
                 }
-                Err(error) => {
-                    self.services.intake.forget(&message);
-                    return Err(unavailable(error.to_string()));
+                Begun::Taking => {
+                    return Err(unavailable("this message is being taken; send it again"));
                 }
-            }
+            };
+            // Dropped here, as with a caller who has gone, it is not taken.
+            let ticket = self.services.coordinator.take_ticket(taking.chat()).await;
+            let ticket = ticket.map_err(|error| unavailable(error.to_string()))?;
+            let begin = self.services.begin_turn.get();
+            begin.expect("set before anything is delivered")(ticket, taking.taken());
+            delivered.push(Delivered { duplicate: false });
         }
         Ok(delivered)
     }
@@ -297,10 +369,10 @@ pub(crate) async fn admitting(services: Arc<Services>) {
 
 /// What goes with `first` into one admission, and what did not fit.
 fn gather(
-    first: Waiting,
-    waiting: &mut mpsc::Receiver<Waiting>,
-) -> (Vec<Waiting>, Option<Waiting>) {
-    let size = |w: &Waiting| w.messages.iter().map(|m| m.body.len()).sum::<usize>();
+    first: PendingDelivery,
+    waiting: &mut mpsc::Receiver<PendingDelivery>,
+) -> (Vec<PendingDelivery>, Option<PendingDelivery>) {
+    let size = |w: &PendingDelivery| w.messages.iter().map(|m| m.body.len()).sum::<usize>();
     let (mut count, mut bytes) = (first.messages.len(), size(&first));
     let mut batch = vec![first];
     while let Ok(next) = waiting.try_recv() {
@@ -314,16 +386,16 @@ fn gather(
     (batch, None)
 }
 
-async fn admit_batch(services: &Services, mut batch: Vec<Waiting>) {
+async fn admit_batch(services: &Services, mut batch: Vec<PendingDelivery>) {
     let counts: Vec<usize> = batch.iter().map(|waiting| waiting.messages.len()).collect();
     let messages = batch.iter_mut().flat_map(|w| std::mem::take(&mut w.messages)).collect();
     let since = services.clock.now();
     // Not repeated here when the outcome is unknown: the same id coming again would be told that it
     // is a duplicate, and that is never the answer to a first delivery (guarantee N5).
-    let mut answers = match services.coordinator.admit(messages).await {
+    let admissions = match services.coordinator.admit(messages).await {
         Ok(admissions) => {
             services.intake.waits(admissions.iter().filter_map(waiting), since);
-            admissions.into_iter()
+            admissions
         }
         Err(error) => {
             tracing::debug!(%error, "messages were not admitted");
@@ -334,10 +406,17 @@ async fn admit_batch(services: &Services, mut batch: Vec<Waiting>) {
             return;
         }
     };
-    for (waiting, count) in batch.into_iter().zip(counts) {
-        let mine = answers.by_ref().take(count).map(|one| delivered(services, one)).collect();
+    for (waiting, mine) in batch.into_iter().zip(divided(admissions, &counts)) {
+        let mine = mine.into_iter().map(|one| delivered(services, one)).collect();
         let _ = waiting.answer.send(mine);
     }
+}
+
+/// Each delivery's own answers. They are taken out whole before they are looked at: what is not read of one that
+/// was refused would answer the next.
+fn divided(admissions: Vec<Admission>, counts: &[usize]) -> Vec<Vec<Admission>> {
+    let mut rest = admissions.into_iter();
+    counts.iter().map(|count| rest.by_ref().take(*count).collect()).collect()
 }
 
 /// The ticket of a message whose turn is another's yet.
@@ -379,7 +458,7 @@ pub(crate) async fn watching(services: Arc<Services>) {
             }
         }
         services.intake.came(ticket);
-        if let Some(error) = services.coordinator.overdue(ticket, since) {
+        if let Some(error) = services.coordinator.explain_overdue(ticket, since).await {
             let key = match &error {
                 CoordinationError::Unavailable { key, .. } => Some(key.clone()),
                 _ => None,
@@ -397,5 +476,18 @@ fn delivered(services: &Services, admission: Admission) -> Result<Delivered, Del
             Ok(Delivered { duplicate: true })
         }
         Admission::Full(limit) => Err(unavailable(format!("the bound {limit:?} is met"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn g1_what_a_full_chat_refuses_answers_nobody_else() {
+        let full = || Admission::Full(Limit::TicketsPerQueue);
+        let fresh = Admission::Fresh { ticket: TicketId(7), grant: None };
+        let own = divided(vec![full(), fresh.clone(), full()], &[2, 1]);
+        assert_eq!(own, [vec![full(), fresh], vec![full()]]);
     }
 }

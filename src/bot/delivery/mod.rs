@@ -4,16 +4,26 @@
 //! |---|---|
 //! | `admission` | takes messages from providers, journals them and takes their tickets |
 //! | `intake` | what waits for its admission |
+//! | `later` | keeps messages whose chat has no room |
 //! | `record` | a message as it is journaled |
+//! | `files` | pictures and documents that a bot says |
+//! | `gate` | when a message may go out, as far as its account is concerned |
 //! | `outbox` | sends what turns have committed, in order, once |
 //! | `send` | one send, for as long as its lease is renewed |
 //! | `seen` | message ids that a bot without durability remembers |
 //! | `send_state` | which chats are being sent to, and how far |
+//! | `undelivered`, `undelivered_rows` | replies that their platform did not take |
 
 pub(crate) mod admission;
+pub(crate) mod files;
+pub(crate) mod gate;
 pub(crate) mod intake;
+pub(crate) mod later;
 pub(crate) mod outbox;
 pub(crate) mod record;
 pub(crate) mod seen;
 pub(crate) mod send;
 pub(crate) mod send_state;
+pub(crate) mod tags;
+pub(crate) mod undelivered;
+pub(crate) mod undelivered_rows;

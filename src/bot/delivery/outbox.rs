@@ -15,15 +15,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::gate;
 use super::send::{Tries, back_off, hand_over};
 use super::send_state::Sender;
+use super::undelivered;
 use crate::bot::error::{ReplyError, RuntimeError};
 use crate::bot::events::Event;
 use crate::bot::options::OnUnknown;
 use crate::bot::runtime::services::{Phase, Services};
+use crate::content::Content;
 use crate::provider::{Body, ContentBody, Delivery, Provider, SendError};
 use crate::store::{OutboxEntry, StoreError};
-use crate::types::{ChatKey, Fence, Incarnation};
+use crate::types::{ChatKey, Fence, Incarnation, hidden};
 
 /// Entries read at once.
 const PAGE: usize = 64;
@@ -105,15 +108,15 @@ async fn pass(services: &Arc<Services>, room: &str, tries: &mut Tries) -> Pass {
         Ok(owner) if owner == Some(me) => {}
         Ok(_) => return Pass::Empty,
         Err(error) => {
-            tracing::warn!(%room, %error, "the outbox cannot be read");
-            return Pass::Wait(tries.failed());
+            tracing::warn!(room = %hidden(room), %error, "the outbox cannot be read");
+            return Pass::Wait(tries.failed(services.clock.now()));
         }
     }
     let mut page = match unsent(services, room).await {
         Ok(page) => page,
         Err(error) => {
-            tracing::warn!(%room, %error, "the outbox cannot be read");
-            return Pass::Wait(tries.failed());
+            tracing::warn!(room = %hidden(room), %error, "the outbox cannot be read");
+            return Pass::Wait(tries.failed(services.clock.now()));
         }
     };
     // Whether there is more than this page tells of, by what is not recorded yet.
@@ -227,7 +230,7 @@ async fn mark(services: &Services, room: &str, up_to: u64, me: Incarnation) -> O
             Ok(false) => return Some(Pass::GiveUp),
             // Recording it twice is harmless.
             Err(error) => {
-                tracing::warn!(%room, %error, "what was sent is not recorded yet");
+                tracing::warn!(room = %hidden(room), %error, "what was sent is not recorded yet");
                 let until = services.clock.now() + back_off(attempt);
                 tokio::select! {
                     biased;
@@ -260,6 +263,9 @@ async fn send(
     if services.phase() >= Phase::Cutting {
         return Sent::Lost;
     }
+    if let Err(gate::Shut { wait, .. }) = gate::pass(services, provider, chat).await {
+        return if services.phase() >= Phase::Cutting { Sent::Lost } else { Sent::Later(wait) };
+    }
     // Asked at every act: a session that was given up sends nothing more, also where there is
     // another.
     let Some(deadline) = services.coordinator.valid_until(me) else { return Sent::Lost };
@@ -275,18 +281,18 @@ async fn send(
     };
     let sent = tokio::select! {
         biased;
+        // First: it knows best whether anything was under way.
+        sent = hand_over(services, provider, (&delivery, &content), me) => sent,
         // It was under way. Decided here, as long as the outbox is ours; the next to have it would
         // take it for one that was never tried.
         () = services.reached(Phase::Cutting) => {
             let why = "the bot stopped before its answer came".to_owned();
             Err(SendError::OutcomeUnknown { why })
         }
-        sent = hand_over(services, provider, (&delivery, &content), me) => sent,
     };
     let key = || delivery.chat.to_string();
     match sent {
         Ok(_) => Sent::Yes,
-        Err(SendError::RateLimited { retry_after }) => Sent::Later(retry_after),
         Err(SendError::OutcomeUnknown { why }) => {
             tracing::debug!(room = %chat, id = %entry.id, %why, "it may have arrived");
             match unknown(services, chat, entry) {
@@ -296,30 +302,60 @@ async fn send(
                 OnUnknown::Resend => match tries.unknown(services.clock.now()) {
                     Some(wait) => Sent::Later(wait),
                     None => {
-                        let (id, tries) = (entry.id.clone(), tries.unknowns());
-                        services.events.emit(Event::SendGivenUp { key: key(), id, tries });
-                        Sent::Yes
+                        let (id, times) = (entry.id.clone(), tries.unknowns());
+                        services.events.emit(Event::SendGivenUp { key: key(), id, tries: times });
+                        given_up(services, entry, (&delivery, content), why, tries).await
                     }
                 },
             }
         }
+        Err(
+            error @ (SendError::Transport { .. }
+            | SendError::Misconfigured { .. }
+            | SendError::RateLimited { .. }),
+        ) if tries.is_hopeless(services.clock.now()) => {
+            given_up(services, entry, (&delivery, content), error.to_string(), tries).await
+        }
+        Err(SendError::RateLimited { retry_after }) => {
+            tries.put_off(services.clock.now());
+            Sent::Later(retry_after)
+        }
         Err(error @ (SendError::ProviderNotLeader { .. } | SendError::Transport { .. })) => {
             tracing::debug!(room = %chat, id = %entry.id, %error, "not sent yet");
-            Sent::Later(tries.failed())
+            Sent::Later(tries.failed(services.clock.now()))
         }
         Err(error @ SendError::Misconfigured { .. }) => {
-            if tries.tell() {
+            let pace = provider.pace(chat);
+            if tries.tell() && services.sender.gates.tell(provider.id(), &pace) {
                 let (chat, id) = (key(), entry.id.clone());
                 let error = RuntimeError::Unsent { chat, id, source: error };
                 services.events.error(Some(key()), error);
             }
-            Sent::Later(tries.failed())
+            Sent::Later(tries.refused(services.clock.now()))
         }
         Err(error) => {
-            let source = ReplyError::Provider(error);
+            let (why, source) = (error.to_string(), ReplyError::Provider(error));
             let error = RuntimeError::Send { chat: key(), id: entry.id.clone(), source };
             services.events.error(Some(key()), error);
-            Sent::Yes
+            given_up(services, entry, (&delivery, content), why, tries).await
+        }
+    }
+}
+
+/// Keeps what will not be sent by itself; the chat's next reply goes on after it.
+async fn given_up(
+    services: &Services,
+    entry: &OutboxEntry,
+    (delivery, content): (&Delivery, Content),
+    why: String,
+    tries: &mut Tries,
+) -> Sent {
+    match undelivered::keep(services, &delivery.chat, &entry.id, content, why).await {
+        Ok(()) => Sent::Yes,
+        // It keeps its place until it has another.
+        Err(error) => {
+            tracing::debug!(id = %entry.id, %error, "a reply is not given up yet");
+            Sent::Later(tries.failed(services.clock.now()))
         }
     }
 }

@@ -1,6 +1,7 @@
 //! A message as the journal stores it.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::content::Content;
 use crate::coordinator::Admit;
@@ -11,6 +12,35 @@ use crate::types::{ChatKey, Message, VALUE_BYTES_MAX};
 pub(crate) const OWN_KINDS: &str = "botmesh.";
 /// What the bot says of its own accord (guarantee G5).
 pub(crate) const KIND_POST: &str = "botmesh.post";
+
+/// A flow that the bot begins of its own accord.
+pub(crate) const KIND_ENTER: &str = "botmesh.enter";
+
+/// All that is kept of the chat is to be deleted.
+pub(crate) const KIND_FORGET: &str = "botmesh.forget";
+
+/// A message that has everything deleted.
+pub(crate) fn forget(chat: ChatKey) -> Message {
+    let mut message = Message::text(format!("forget-{}", crate::env::uuid()), chat, "");
+    message.kind = KIND_FORGET.to_owned();
+    message
+}
+
+/// Which flow, and its state as that version stores it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Enter {
+    pub(crate) flow: String,
+    pub(crate) version: u32,
+    pub(crate) state: Value,
+}
+
+/// A message that begins a flow.
+pub(crate) fn enter(id: String, chat: ChatKey, enter: &Enter) -> Message {
+    let mut message = Message::text(id, chat, "");
+    message.kind = KIND_ENTER.to_owned();
+    message.extra = serde_json::json!(enter);
+    message
+}
 
 /// Where a post keeps what is more than its text.
 const CONTENT: &str = "content";

@@ -14,7 +14,7 @@ const SEEN_MAX: usize = 100_000;
 type Id = (ChatKey, String);
 
 #[derive(Default)]
-pub(crate) struct Seen {
+pub(crate) struct RecentMessages {
     /// With a hash of the text each came with.
     ids: HashMap<Id, u64>,
     order: VecDeque<Id>,
@@ -22,7 +22,7 @@ pub(crate) struct Seen {
     moved: HashMap<ChatKey, ChatKey>,
 }
 
-impl Seen {
+impl RecentMessages {
     /// Remembers this id; where it was known, whether the text was the same.
     pub(crate) fn known(&mut self, message: &Message) -> Option<bool> {
         let id = self.id(message);
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn report_p4_without_durability_too_an_id_is_its_chats_own() {
         let (alice, bob) = (ChatKey::new("demo", "alice"), ChatKey::new("demo", "bob"));
-        let mut seen = Seen::default();
+        let mut seen = RecentMessages::default();
         assert_eq!(seen.known(&message("5", &alice, "hello")), None);
         assert_eq!(seen.known(&message("5", &bob, "hi")), None);
         assert_eq!(seen.known(&message("5", &alice, "hello")), Some(true));
@@ -113,7 +113,7 @@ mod tests {
     fn report_p4_a_message_is_known_under_every_key_its_chat_has_had() {
         let key = |chat: &str| ChatKey::new("demo", chat).participant("ann");
         let room = |chat: &str| ChatKey::new("demo", chat);
-        let mut seen = Seen::default();
+        let mut seen = RecentMessages::default();
         assert_eq!(seen.known(&message("1", &key("a"), "x")), None);
         seen.moves(&room("a"), &room("b"));
         assert_eq!(seen.known(&message("2", &key("b"), "x")), None);

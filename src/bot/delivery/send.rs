@@ -8,12 +8,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bot::runtime::services::Services;
+use super::{files, tags};
+use crate::bot::runtime::services::{Phase, Services};
 use crate::clock::{BootInstant, ended};
-use crate::content::Content;
+use crate::content::{Content, Platform};
 use crate::provider::{ContentBody, Delivery, Provider, SendError, SendLease, SentId, Until};
 use crate::store::Outgoing;
-use crate::types::{ChatKey, Fence, Incarnation};
+use crate::types::{ChatKey, Fence, Incarnation, Message};
 
 /// Tries of a send made at once, without an outbox.
 pub(crate) const DIRECT_TRIES_MAX: u32 = 8;
@@ -28,6 +29,13 @@ const UNKNOWN_WAIT_MAX: Duration = Duration::from_secs(600);
 const UNKNOWN_TRIES_MAX: u32 = 24;
 /// After so long it is not tried again either, however slow each try was.
 const UNKNOWN_FOR_MAX: Duration = Duration::from_secs(4 * 3_600);
+
+/// Of the time that a reply has failed for, the part that is waited before its next try; and the longest wait.
+const FAILING_SHARE: u32 = 30;
+const REFUSED_WAIT: Duration = Duration::from_secs(1);
+const FAILING_WAIT_MAX: Duration = Duration::from_secs(60);
+/// A platform that does not take a reply for so long keeps the rest of the chat back no longer.
+const FAILING_FOR_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 /// How long to wait before the next try.
 pub(crate) fn back_off(attempt: u32) -> Duration {
@@ -52,6 +60,18 @@ pub(crate) fn delivery(
         deadline,
     };
     (delivery, content)
+}
+
+/// Where the bot hears an answer only as a reply to its question: the platform's id of the message to ask under,
+/// if there is one of the user's own.
+pub(crate) fn ask_under(
+    platform: &Platform,
+    content: &Content,
+    message: &Message,
+) -> Option<Option<String>> {
+    let asks = content.is_question && platform.hears_replies && message.chat.participant.is_some();
+    let id = || message.extra.get("message_id").filter(|_| message.choice().is_none());
+    asks.then(|| id().filter(|id| !id.is_null()).map(ToString::to_string))
 }
 
 /// Until when this session may send by a provider, as far as is known now; `None` once it may not.
@@ -84,6 +104,19 @@ async fn lost(services: &Services, provider: &str, me: Incarnation) {
 pub(crate) async fn hand_over(
     services: &Arc<Services>,
     provider: &dyn Provider,
+    said: (&Delivery, &Content),
+    me: Incarnation,
+) -> Result<SentId, SendError> {
+    let sent = under_lease(services, provider, said, me).await;
+    let (chat, now) = (&said.0.chat, services.clock.now());
+    let pace = provider.pace(chat);
+    services.sender.gates.ended(provider.id(), &pace, &chat.chat, &sent, now);
+    sent
+}
+
+async fn under_lease(
+    services: &Arc<Services>,
+    provider: &dyn Provider,
     (delivery, content): (&Delivery, &Content),
     me: Incarnation,
 ) -> Result<SentId, SendError> {
@@ -93,10 +126,32 @@ pub(crate) async fn hand_over(
     let lease = SendLease::new(&until);
     let timeout = provider.send_timeout();
     let unknown = |why: String| Err(SendError::OutcomeUnknown { why });
+    // Programs load files themselves.
+    let program = services.platforms.get(provider.id()).is_some_and(|one| one.program);
+    // Before it is sent: what ends here has certainly not arrived.
+    let not_loaded = |why: &str| Err(SendError::Transport { why: format!("its file: {why}") });
+    let loaded = match program {
+        true => None,
+        false => tokio::select! {
+            biased;
+            loaded = files::load(&*services.store, content) => loaded?,
+            () = lost(services, provider.id(), me) => return not_loaded("the lease ended first"),
+            () = services.reached(Phase::Cutting) => return not_loaded("the bot stopped first"),
+            () = services.clock.sleep_until(services.clock.now() + timeout) => {
+                return not_loaded("it was not loaded in time");
+            }
+        },
+    };
     tokio::select! {
         biased;
         () = lost(services, provider.id(), me) => unknown("the lease ended first".to_owned()),
-        sent = provider.send_content(delivery, content, &lease) => sent,
+        sent = async {
+            let said = (delivery, loaded.as_ref().unwrap_or(content));
+            match program {
+                true => provider.send_content(said.0, said.1, &lease).await,
+                false => tags::send(&*services.store, provider, said, &lease).await,
+            }
+        } => sent,
         () = services.clock.sleep_until(services.clock.now() + timeout) => {
             unknown(format!("the provider did not end it within {timeout:?}"))
         }
@@ -110,6 +165,8 @@ pub(crate) struct Tries {
     number: u64,
     /// Tries that certainly did not arrive.
     failed: u32,
+    /// When the first of those was made.
+    failing_since: Option<BootInstant>,
     /// Tries that may have arrived.
     unknown: u32,
     /// When the first of those ended.
@@ -127,9 +184,30 @@ impl Tries {
     }
 
     /// It, or a look at the outbox, failed: how long to wait.
-    pub(crate) fn failed(&mut self) -> Duration {
+    pub(crate) fn failed(&mut self, now: BootInstant) -> Duration {
+        let since = *self.failing_since.get_or_insert(now);
         self.failed = self.failed.saturating_add(1);
-        back_off(self.failed)
+        // The longer it has failed, the less a moment more matters.
+        let long = (now - since) / FAILING_SHARE;
+        back_off(self.failed).max(long.min(FAILING_WAIT_MAX))
+    }
+
+    /// The platform says to wait. One that says so for ever does not take it.
+    pub(crate) fn put_off(&mut self, now: BootInstant) {
+        self.failing_since.get_or_insert(now);
+    }
+
+    /// It is refused until a person changes something: how long to wait. An account that is asked on and on is
+    /// locked.
+    pub(crate) fn refused(&mut self, now: BootInstant) -> Duration {
+        let wait = self.failed(now);
+        let seldom = REFUSED_WAIT * 2_u32.saturating_pow(self.failed.min(8) - 1);
+        wait.max(seldom.min(FAILING_WAIT_MAX))
+    }
+
+    /// Whether it has failed for so long that others behind it go first.
+    pub(crate) fn is_hopeless(&self, now: BootInstant) -> bool {
+        self.failing_since.is_some_and(|since| now - since >= FAILING_FOR_MAX)
     }
 
     /// It may have arrived: how long to wait before it is sent again; `None` = it is not.
@@ -173,6 +251,9 @@ mod tests {
         // The next reply has all of its tries.
         tries.at(8);
         assert_eq!(tries.unknown(now), Some(waits[0]));
+        // One that certainly did not arrive keeps its place for a day.
+        assert!(tries.failed(now) > Duration::ZERO && !tries.is_hopeless(now));
+        assert!(tries.is_hopeless(now + FAILING_FOR_MAX));
         // Where each takes long, time ends it.
         let later = now + UNKNOWN_FOR_MAX;
         assert_eq!(tries.unknown(later), None);

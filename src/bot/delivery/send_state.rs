@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::gate::Gates;
 use crate::types::Incarnation;
 use crate::watch;
 
@@ -30,6 +31,7 @@ pub(crate) struct Sender {
     pub(crate) in_doubt: AtomicBool,
     // Channel → the places of those that send there.
     at_once: Mutex<HashMap<String, Arc<Semaphore>>>,
+    pub(crate) gates: Gates,
     // Raised when a session is lost.
     sessions: watch::Sender<u64>,
 }
@@ -39,7 +41,8 @@ impl Default for Sender {
         let (rooms, sent, unmarked) = (Mutex::default(), Mutex::default(), Mutex::default());
         let (doubtful, in_doubt) = (Mutex::default(), AtomicBool::new(false));
         let (at_once, sessions) = (Mutex::default(), watch::channel(0).0);
-        Self { rooms, sent, unmarked, doubtful, in_doubt, at_once, sessions }
+        let gates = Gates::default();
+        Self { rooms, sent, unmarked, doubtful, in_doubt, at_once, gates, sessions }
     }
 }
 

@@ -19,9 +19,11 @@ use crate::bot::error::BotError;
 use crate::bot::events::Event;
 use crate::bot::handle::BotHandle;
 use crate::bot::options::ProviderSession;
+use crate::bot::outreach;
 use crate::bot::schedule::scheduler;
 use crate::coordinator::error::CoordinatorEvent;
 use crate::provider::Link;
+use crate::store::StoreError;
 use crate::types::{ChatKey, TicketId};
 use crate::watch;
 
@@ -53,7 +55,8 @@ impl Lifecycle {
         };
         // Set once, here: the runtime is new.
         let _ = runtime.begin_turn.set(Box::new(begin_turn));
-        let inbox = Arc::new(BotInbox { services: runtime.services.clone(), lead: None });
+        let inbox =
+            Arc::new(BotInbox { services: runtime.services.clone(), lead: None, later: None });
         let link = Link::new(inbox, runtime.closing.subscribe());
         let started = AtomicBool::new(false);
         let ready = watch::channel(false).0;
@@ -61,9 +64,14 @@ impl Lifecycle {
         Self { runtime, link, provider_session, provider_down, started, ready, listener }
     }
 
-    pub(crate) async fn ready(&self) {
+    /// Resolves once the bot has its session and runs, whether it leads any provider or stands by.
+    pub(crate) async fn started(&self) {
         // The sender is `self`'s own.
         let _ = self.ready.subscribe().wait_for(|ready| *ready).await;
+    }
+
+    pub(crate) async fn ready(&self) {
+        self.started().await;
         let mut connected = self.runtime.connected.subscribe();
         // So is this one. Nobody is connected that does not lead.
         let _ = connected.wait_for(|all| all.values().all(|connected| *connected)).await;
@@ -84,9 +92,11 @@ impl Lifecycle {
         if runtime.durable {
             runtime.tasks.spawn(admission::admitting(runtime.services.clone()));
             runtime.tasks.spawn(admission::watching(runtime.services.clone()));
+            runtime.tasks.spawn(outreach::watch(runtime.services.clone()));
             runtime.tasks.spawn(turn_loop::journaled(runtime.clone()));
             runtime.coordinator.renew_by(runtime.pulse.clone());
         }
+        runtime.tasks.spawn(tend_files(runtime.clone()));
         for provider in runtime.providers.values() {
             let exclusive = match self.provider_session {
                 ProviderSession::Auto => provider.capabilities().exclusive_session,
@@ -126,7 +136,7 @@ impl Lifecycle {
         runtime.pulse.rest();
         runtime.tasks.close();
         let mut blocks = false;
-        if tokio::time::timeout(runtime.settle, runtime.tasks.wait()).await.is_err() {
+        if tokio::time::timeout(runtime.stop_within, runtime.tasks.wait()).await.is_err() {
             runtime.phase.send_replace(Phase::Cutting);
             blocks = tokio::time::timeout(CUT_WAIT, runtime.tasks.wait()).await.is_err();
             if blocks {
@@ -150,6 +160,26 @@ impl Lifecycle {
         }
         runtime.chats.clear();
         Ok(closed?)
+    }
+}
+
+/// Between two looks at the files that the store keeps.
+const TEND_FILES: Duration = Duration::from_secs(60);
+
+/// Lets go of files whose time is over, and fetches those that this replica lacks.
+async fn tend_files(runtime: Arc<Runtime>) {
+    loop {
+        let next = runtime.clock.now() + TEND_FILES;
+        tokio::select! {
+            biased;
+            () = runtime.reached(Phase::Closing) => return,
+            () = runtime.clock.sleep_until(next) => {}
+        }
+        match runtime.store.tend_files().await {
+            Ok(()) => {}
+            Err(StoreError::Unsupported { .. }) => return,
+            Err(error) => tracing::debug!(%error, "files are not looked after yet"),
+        }
     }
 }
 
@@ -208,7 +238,7 @@ const TELL_TRIES_MAX: u32 = 5;
 
 /// Tells a user that their message was given up. Every replica learns of it and says so; under one id, it
 /// is said once. What is said of a failure itself is not told of when it fails.
-fn tell_of_failure(runtime: &Arc<Runtime>, chat: &str, ticket: TicketId, message: &str) {
+pub(crate) fn tell_of_failure(runtime: &Arc<Runtime>, chat: &str, ticket: TicketId, message: &str) {
     let (content, chat) = (runtime.say_on_failure.clone(), chat.parse::<ChatKey>().ok());
     let Some((content, chat)) = content.zip(chat).filter(|_| !message.starts_with(OF_FAILURE))
     else {

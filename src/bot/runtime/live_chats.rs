@@ -60,6 +60,11 @@ impl Matching {
     pub(crate) fn with(self, stored: Option<Revision>) -> bool {
         stored == self.revision || (stored.is_none() && self.may_end)
     }
+
+    /// Whether this very row is stored.
+    pub(crate) fn is_exactly(self, stored: Option<Revision>) -> bool {
+        stored.is_some() && stored == self.revision
+    }
 }
 
 type Slot = Arc<tokio::sync::Mutex<Option<Live>>>;
@@ -68,7 +73,7 @@ type Slot = Arc<tokio::sync::Mutex<Option<Live>>>;
 pub(crate) struct LiveChats {
     // Guards the map only; a slot has a lock of its own, held for a whole turn.
     slots: Arc<Mutex<HashMap<ChatKey, Slot>>>,
-    // Raised when slots are left to those who hold them: whoever waits for one takes another.
+    // Signals that slots were given up to those who hold them: whoever waits for one takes a new one.
     left: watch::Sender<()>,
 }
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `services` | store, coordinator, clock, events, tasks |
 //! | `lifecycle` | start, run, stop |
+//! | `drain`, `hand_on` | hands on what this replica does, before its stop |
 //! | `transports` | runs providers; elects the replica that connects an exclusive one |
 //! | `turn_loop` | takes granted turns and has them worked on |
 //! | `interrupted` | messages whose process ended are handled apart |
@@ -11,6 +12,8 @@
 //! | `timers` | ends waits that take too long |
 //! | `step_timer` | stops steps that block their thread |
 
+pub(crate) mod drain;
+mod hand_on;
 pub(crate) mod interrupted;
 pub(crate) mod lifecycle;
 pub(crate) mod live_chats;
@@ -26,8 +29,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::conversation::flow::AnyFlow;
+use super::error::RuntimeError;
 use super::handover::Handover;
 use super::hooks::AnyHook;
+use super::people::access::Gate;
 use super::route::Routes;
 use super::schedule::Scheduled;
 use crate::content::Content;
@@ -35,10 +40,15 @@ use interrupted::Apart;
 use services::Services;
 use step_timer::StepTimer;
 
+/// Whether a message is handled again, by the error and the number of the attempt.
+pub(crate) type RetryIf = Box<dyn Fn(&RuntimeError, u32) -> bool + Send + Sync>;
+
 /// A bot as its author defined it, on its services.
 pub(crate) struct Runtime {
     pub(crate) services: Arc<Services>,
     pub(crate) routes: Routes,
+    /// Who may talk to the bot.
+    pub(crate) gate: Option<Gate>,
     /// What sees every message first.
     pub(crate) hooks: Vec<Box<dyn AnyHook>>,
     pub(crate) flows: HashMap<&'static str, AnyFlow>,
@@ -46,6 +56,7 @@ pub(crate) struct Runtime {
     pub(crate) conversation_timeout: Option<Duration>,
     /// What a user is told whose message is given up.
     pub(crate) say_on_failure: Option<Content>,
+    pub(crate) retry_if: Option<RetryIf>,
     pub(crate) handover: Handover,
     pub(crate) jobs: Vec<Arc<Scheduled>>,
     /// Looks after steps that block their thread.

@@ -2,23 +2,27 @@
 //!
 //! It knows nothing of handlers, flows or turns; those stand on top of it, in [`super::Runtime`].
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
+use super::drain::Drain;
 use super::live_chats::LiveChats;
+use crate::bot::activity::Activity;
 use crate::bot::delivery::intake::Intake;
 use crate::bot::delivery::send_state::Sender;
 use crate::bot::events::Emitter;
 use crate::bot::options::OnUnknown;
+use crate::bot::people::{Switches, rows};
 use crate::clock::Clock;
-use crate::content::Platform;
+use crate::content::{File, Platform};
 use crate::coordinator::{Coordinator, Lead, Pulse, Sticky, Ticket};
-use crate::provider::{Provider, SendError};
+use crate::provider::{FileError, Provider, SendError};
 use crate::store::Store;
 use crate::store::{CommitError, RekeyError, Taken};
 use crate::types::ChatKey;
@@ -27,6 +31,8 @@ use crate::watch;
 
 /// LiveChats handled at once; further turns wait, granted, until one is done.
 pub(crate) const TURNS_AT_ONCE_MAX: usize = 4096;
+/// Turns that pause at once before their messages are tried again. Each costs some kilobytes.
+pub(crate) const PAUSES_AT_ONCE_MAX: usize = 65_536;
 
 /// How far a stop has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,7 +68,9 @@ pub(crate) struct Services {
     /// said.
     pub(crate) scheduler: Arc<dyn Coordinator>,
     pub(crate) turn_wait: Duration,
-    pub(crate) settle: Duration,
+    pub(crate) step_timeout: Duration,
+    /// How long a stop waits for what runs.
+    pub(crate) stop_within: Duration,
     /// How turns stay with this replica (guarantee B10).
     pub(crate) sticky: Option<Sticky>,
     /// What is done with a reply that may have arrived.
@@ -74,6 +82,8 @@ pub(crate) struct Services {
     /// Leads kept until the session closes, while what still runs ends.
     pub(crate) retained_leads: Mutex<Vec<Arc<Lead>>>,
     pub(crate) events: Emitter,
+    /// What it had to do within the last hour.
+    pub(crate) activity: Activity,
     /// Conversations that wait in this process's memory.
     pub(crate) chats: LiveChats,
     pub(crate) intake: Intake,
@@ -81,14 +91,20 @@ pub(crate) struct Services {
     pub(crate) pulse: Pulse,
     pub(crate) sender: Sender,
     pub(crate) phase: watch::Sender<Phase>,
+    /// Whether others are to take over what this replica does, though it goes on.
+    pub(crate) drain: Drain,
     /// True once providers are to stop; what [`crate::provider::Link::closing`] waits for.
     pub(crate) closing: tokio::sync::watch::Sender<bool>,
     /// One permit a running turn.
     pub(crate) turns: Arc<Semaphore>,
+    /// One permit for a turn that pauses before its message is tried again: it has none of `turns` meanwhile.
+    pub(crate) pauses: Semaphore,
     /// Every task of this bot, so that a stop can await them.
     pub(crate) tasks: TaskTracker,
-    /// Names of the flows that can be entered.
-    pub(crate) flow_names: HashSet<&'static str>,
+    /// What is asked and kept of people.
+    pub(crate) people: Switches,
+    /// The flows that can be entered, with their versions.
+    pub(crate) flows: BTreeMap<&'static str, u32>,
     /// Without durability: has a message handled once its ticket's turn comes.
     pub(crate) begin_turn: OnceLock<Box<dyn Fn(Ticket, Message) + Send + Sync>>,
 }
@@ -97,6 +113,18 @@ impl Services {
     /// The provider of a channel, and what its platform takes.
     pub(crate) fn provider(&self, channel: &str) -> Option<(&Arc<dyn Provider>, &Platform)> {
         Some((self.providers.get(channel)?, self.platforms.get(channel)?))
+    }
+
+    /// Loads a file that somebody sent in a chat.
+    pub(crate) async fn load_file(
+        &self,
+        chat: &ChatKey,
+        file: &File,
+        bytes_max: u64,
+    ) -> Result<Bytes, FileError> {
+        let gone = || FileError::Gone { why: format!("no provider named {:?}", chat.channel) };
+        let provider = self.providers.get(&chat.channel).ok_or_else(gone)?;
+        provider.load_file(chat, file, bytes_max).await
     }
 
     /// Resolves once the bot is in this phase or past it.
@@ -115,9 +143,14 @@ impl Services {
         to: &ChatKey,
         taken: Taken,
     ) -> Result<(), RekeyError> {
+        // Asked again after a failure below, this moves nothing any more.
         let moved = self.store.rekey(from, to, taken).await;
         // A store that keeps nothing of chats has nothing to move; the chat has another key anyhow.
         let unsupported = matches!(moved, Err(RekeyError::Commit(CommitError::Unsupported { .. })));
+        if moved.is_ok() {
+            let rest = rows::moved(&*self.store, from, to).await;
+            rest.map_err(|error| CommitError::Unavailable { why: error.to_string() })?;
+        }
         if !self.durable && (moved.is_ok() || unsupported) {
             self.intake.moves(from, to);
         }

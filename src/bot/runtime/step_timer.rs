@@ -24,7 +24,7 @@ pub(crate) struct StepTimer {
 }
 
 struct Shared {
-    settle: Duration,
+    step_timeout: Duration,
     // One lock for all; held for a look at the running steps, which are at most some thousands.
     state: Mutex<State>,
     // Wakes the thread where it had nothing to watch.
@@ -60,9 +60,9 @@ impl Drop for StepTimer {
 }
 
 impl StepTimer {
-    pub(crate) fn new(settle: Duration) -> Self {
+    pub(crate) fn new(step_timeout: Duration) -> Self {
         let (state, woken) = (Mutex::default(), Condvar::new());
-        Self { shared: Arc::new(Shared { settle, state, woken }) }
+        Self { shared: Arc::new(Shared { step_timeout, state, woken }) }
     }
 
     /// Watches what runs under this turn.
@@ -72,7 +72,7 @@ impl StepTimer {
         state.next += 1;
         state.running.insert(number, scope.clone());
         // In a simulation no step blocks the one thread there is.
-        if !state.started && crate::outside::has_threads() {
+        if !state.started && crate::env::has_threads() {
             state.started = true;
             let shared = self.shared.clone();
             let thread = std::thread::Builder::new().name("botmesh-watch".to_owned());
@@ -89,7 +89,7 @@ impl StepTimer {
 }
 
 fn watch(shared: &Shared) {
-    let look = (shared.settle / 8).clamp(LOOK_MIN, LOOK_MAX);
+    let look = (shared.step_timeout / 8).clamp(LOOK_MIN, LOOK_MAX);
     let mut state = shared.state.lock();
     while !state.ended {
         if state.running.is_empty() {

@@ -114,8 +114,14 @@ async fn fire(runtime: Arc<Runtime>, timer: Timer) {
         match turn {
             Ok(turn) => {
                 let message = Message { text: String::new(), ..Message::clone(&heard) };
-                return turn_loop::work(runtime, turn, message, 1, Cause::Timer(timer.number))
-                    .await;
+                return turn_loop::work(
+                    runtime,
+                    turn,
+                    message,
+                    (1, Vec::new()),
+                    Cause::Timer(timer.number),
+                )
+                .await;
             }
             // Without a session nothing acts; where it is lost, so is this memory.
             Err(error) => tracing::debug!(chat = %timer.chat, %error, "a timer waits for its turn"),

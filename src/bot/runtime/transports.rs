@@ -1,12 +1,14 @@
 //! Runs providers. One that allows a single session runs only on the replica elected for it.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Runtime;
 use super::services::{Phase, lead_of};
 use crate::bot::delivery::admission::BotInbox;
+use crate::bot::delivery::later::Later;
 use crate::bot::error::RuntimeError;
 use crate::bot::events::{Event, FollowReason};
 use crate::coordinator::error::LostReason;
@@ -17,6 +19,8 @@ use crate::store::{Authority, CommitError, Op};
 const RESTART_WAIT: Duration = Duration::from_secs(3);
 /// Longest wait of a replica whose session another took, before it campaigns again.
 const EVICTED_WAIT_MAX: Duration = Duration::from_secs(300);
+/// Whoever led for so long is neither evicted in turn nor refused each time: what ends it now is new.
+const LED_WELL: Duration = Duration::from_secs(2 * EVICTED_WAIT_MAX.as_secs());
 
 /// Runs a provider, again when it ends, until the bot closes.
 pub(crate) async fn providing(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, link: Link) {
@@ -28,22 +32,24 @@ pub(crate) async fn providing(runtime: Arc<Runtime>, provider: Arc<dyn Provider>
             }
         }
     };
-    tokio::join!(settle_home(&runtime, provider.id(), false), running);
+    tokio::join!(name_channel_owner(&runtime, provider.id(), false), running);
 }
 
 /// Says whose the provider's journaled messages and replies are, once at the start: the elected
 /// replica's, or any replica's (guarantee D6).
-async fn settle_home(runtime: &Runtime, provider: &str, elected: bool) {
+async fn name_channel_owner(runtime: &Runtime, provider: &str, elected: bool) {
     if !runtime.durable {
         return;
     }
     loop {
         let lead = elected.then(|| lead_of(provider));
-        let home = Op::Home { channel: provider.to_owned(), lead };
-        match runtime.store.commit(Authority::Nobody, vec![home]).await {
-            // A store of the user's own that knows no homes leaves messages where they came in.
+        let owner = Op::Home { channel: provider.to_owned(), lead };
+        match runtime.store.commit(Authority::Nobody, vec![owner]).await {
+            // A store of the user's own that knows no owners of channels leaves messages where they came in.
             Ok(_) | Err(CommitError::Unsupported { .. }) => return,
-            Err(error) => tracing::warn!(%provider, %error, "its home is not settled yet"),
+            Err(error) => {
+                tracing::warn!(%provider, %error, "who has its messages is not stored yet")
+            }
         }
         if !waited(runtime, RESTART_WAIT).await {
             return;
@@ -92,8 +98,13 @@ async fn keep_open(
         loop {
             let closed = run_once(runtime, provider, link).await;
             runtime.connected(provider.id(), false);
-            if !matches!(closed, Closed::ByPeer) || !waited(runtime, RESTART_WAIT.min(down)).await {
+            if !matches!(closed, Closed::ByPeer) {
                 return closed;
+            }
+            tokio::select! {
+                biased;
+                () = runtime.drain.becomes(true) => return Closed::Asked,
+                goes_on = waited(runtime, RESTART_WAIT.min(down)) => if !goes_on { return closed },
             }
         }
     };
@@ -129,18 +140,35 @@ async fn disconnected(runtime: &Runtime, provider: &str, down: Duration) {
     }
 }
 
+/// Asks a provider to close once the bot stops or is drained.
+async fn closing(runtime: &Runtime, close: tokio::sync::watch::Sender<bool>) -> Infallible {
+    tokio::select! {
+        biased;
+        () = runtime.reached(Phase::Closing) => {}
+        () = runtime.drain.becomes(true) => {}
+    }
+    close.send_replace(true);
+    std::future::pending().await
+}
+
 /// Runs an exclusive provider while this replica leads it (guarantee D1), and steps down when it stays
 /// closed for `down`.
 pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, down: Duration) {
     let name = lead_of(provider.id());
-    settle_home(&runtime, provider.id(), true).await;
+    name_channel_owner(&runtime, provider.id(), true).await;
     let mut reason = FollowReason::Waiting;
     let mut evictions = 0_u32;
     loop {
+        tokio::select! {
+            biased;
+            () = runtime.reached(Phase::Closing) => return,
+            () = runtime.drain.becomes(false) => {}
+        }
         runtime.events.emit(Event::Follower { name: name.clone(), reason });
         let lead = tokio::select! {
             biased;
             () = runtime.reached(Phase::Closing) => return,
+            () = runtime.drain.becomes(true) => continue,
             lead = runtime.coordinator.campaign(&name) => lead,
         };
         let lead = match lead {
@@ -153,11 +181,17 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
                 continue;
             }
         };
+        let since = runtime.clock.now();
         runtime.leads(provider.id(), true);
         runtime.events.emit(Event::Leader { name: name.clone(), fence: lead.fence() });
-        let inbox =
-            BotInbox { services: runtime.services.clone(), lead: Some(Arc::downgrade(&lead)) };
-        let link = Link::new(Arc::new(inbox), runtime.closing.subscribe());
+        let later = Arc::new(Later::new(provider.id()));
+        let inbox = BotInbox {
+            services: runtime.services.clone(),
+            lead: Some(Arc::downgrade(&lead)),
+            later: runtime.durable.then(|| later.clone()),
+        };
+        let close = tokio::sync::watch::channel(false).0;
+        let link = Link::new(Arc::new(inbox), close.subscribe());
         let mut closed = None;
         tokio::select! {
             biased;
@@ -169,11 +203,19 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
                 closed = Some(how);
                 reason = FollowReason::SteppedDown;
             }
+            () = later.bring(&runtime.services, &lead), if runtime.durable => {}
+            never = closing(&runtime, close) => match never {},
         }
         runtime.connected(provider.id(), false);
         if closed == Some(Closed::Asked) && lead.check().is_ok() {
-            // What still runs may have something to say: the lead goes with the session.
-            return runtime.retained_leads.lock().push(lead);
+            // What still runs may have something to say: the lead goes after it, or with the session.
+            tokio::select! {
+                biased;
+                () = runtime.reached(Phase::Closing) => {
+                    return runtime.retained_leads.lock().push(lead);
+                }
+                () = runtime.is_quiet(provider.id()) => {}
+            }
         }
         runtime.leads(provider.id(), false);
         if reason == FollowReason::SteppedDown && runtime.phase() == Phase::Open {
@@ -181,6 +223,9 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
             runtime.events.emit(Event::LeaseLost { key: name.clone(), reason: lost });
         }
         drop(lead);
+        if runtime.clock.now() - since >= LED_WELL {
+            evictions = 0;
+        }
         // Two that evict each other in turn are to do so ever more seldom.
         evictions = match closed {
             Some(Closed::Replaced | Closed::Unlinked | Closed::Refused(_)) => evictions + 1,

@@ -13,7 +13,7 @@ use crate::bot::turn::scope::{Cause, Scope};
 use crate::bot::turn::state::TurnRun;
 use crate::coordinator::{Interruptions, JournaledTurn, Ticket, Turn};
 use crate::store::JournalRecord;
-use crate::types::Message;
+use crate::types::{Message, hidden};
 
 /// Handles journaled messages as their turns are granted, until the bot closes.
 pub(crate) async fn journaled(runtime: Arc<Runtime>) {
@@ -42,21 +42,22 @@ pub(crate) async fn journaled(runtime: Arc<Runtime>) {
             continue;
         }
         let JournaledTurn { turn, record } = journaled;
-        let work = journaled_turn(runtime.clone(), turn, record);
-        runtime.tasks.spawn(async move {
-            work.await;
-            drop(permit);
-        });
+        runtime.tasks.spawn(journaled_turn(runtime.clone(), turn, record, vec![permit]));
     }
 }
 
-pub(crate) async fn journaled_turn(runtime: Arc<Runtime>, turn: Turn, record: JournalRecord) {
+async fn journaled_turn(
+    runtime: Arc<Runtime>,
+    turn: Turn,
+    record: JournalRecord,
+    permits: Vec<OwnedSemaphorePermit>,
+) {
     let attempt = record.attempts.saturating_add(1);
     match serde_json::from_slice::<Message>(&record.body) {
         Ok(mut message) => {
             // It may have come under a key that the chat has no more (guarantee B2).
             message.chat.clone_from(turn.key());
-            work(runtime, turn, message, attempt, Cause::Journaled).await;
+            work(runtime, turn, message, (attempt, permits), Cause::Journaled).await;
         }
         Err(error) => {
             let why = error.to_string();
@@ -76,7 +77,7 @@ pub(crate) async fn ticketed(runtime: Arc<Runtime>, mut ticket: Ticket, message:
         turn = runtime.coordinator.wait_turn(&mut ticket, until) => turn,
     };
     match turn {
-        Ok(turn) => work(runtime, turn, message, 1, Cause::Message).await,
+        Ok(turn) => work(runtime, turn, message, (1, Vec::new()), Cause::Message).await,
         // The dropped ticket is withdrawn (guarantee B4).
         Err(error) => {
             runtime.intake.forget(&message);
@@ -85,17 +86,21 @@ pub(crate) async fn ticketed(runtime: Arc<Runtime>, mut ticket: Ticket, message:
     }
 }
 
-/// Does the work of one turn, to its end.
+/// Does the work of one turn, to its end: an attempt at a message, and the permits that it has for it.
 pub(crate) async fn work(
     runtime: Arc<Runtime>,
     turn: Turn,
     message: Message,
-    attempt: u32,
+    (attempt, permits): (u32, Vec<OwnedSemaphorePermit>),
     cause: Cause,
 ) {
+    let (services, began) = (runtime.services.clone(), runtime.clock.now());
+    let _at_work = services.drain.handles(&message.chat.channel);
     let mut held = runtime.chats.hold(&message.chat).await;
-    let scope = Scope::new(runtime.services.clone(), turn, message, cause);
-    TurnRun { runtime, scope, attempt }.run(&mut held).await;
+    let scope = Scope::new(services.clone(), turn, message, cause);
+    TurnRun { runtime, scope, attempt, places: permits.into() }.run(&mut held).await;
+    let now = services.clock.now();
+    services.activity.handled(now, now - began);
 }
 
 /// Handles a message that was interrupted, when its time has come, or gives it up.
@@ -110,7 +115,7 @@ pub(crate) fn handle(runtime: Arc<Runtime>, journaled: JournaledTurn, known: Int
     match times {
         1 => tracing::debug!(%chat, %id, "its process ended while it was handled; trying it again"),
         _ => tracing::warn!(
-            %chat, %id, times, left = known.left, pause = ?pause(times),
+            chat = %hidden(&chat), %id, times, left = known.left, pause = ?pause(times),
             "processes ended while they handled this message; trying it again, apart from others"
         ),
     }
@@ -127,11 +132,7 @@ pub(crate) fn handle(runtime: Arc<Runtime>, journaled: JournaledTurn, known: Int
             turn.lost().await;
             return;
         };
-        let work = journaled_turn(runtime.clone(), turn, record);
-        runtime.tasks.spawn(async move {
-            work.await;
-            drop(permits);
-        });
+        runtime.tasks.spawn(journaled_turn(runtime.clone(), turn, record, permits));
     });
 }
 
@@ -140,11 +141,11 @@ async fn begin(
     runtime: &Runtime,
     turn: &Turn,
     known: Interruptions,
-) -> Option<[OwnedSemaphorePermit; 2]> {
+) -> Option<Vec<OwnedSemaphorePermit>> {
     runtime.clock.sleep_until(runtime.clock.now() + pause(known.times)).await;
     // Neither semaphore is ever closed.
     let room = runtime.apart.room.clone().acquire_many_owned(share(known)).await.ok()?;
     let permit = runtime.turns.clone().acquire_owned().await.ok()?;
     runtime.coordinator.begin(turn).await.ok()?;
-    Some([room, permit])
+    Some(vec![room, permit])
 }

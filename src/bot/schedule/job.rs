@@ -238,16 +238,16 @@ pub(crate) enum Schedule {
 
 /// What to do with a claimed occurrence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Plan {
+pub(crate) enum OccurrenceAction {
     /// Run it; then this one is next, and `None` the one after its end.
-    Run { next: Next },
+    Run { next: NextOccurrence },
     /// It was missed and is passed over.
     Pass { next: Option<u64> },
 }
 
 /// The occurrence after the one that is run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum NextOccurrence {
     /// This one, if there is one at all.
     Is(Option<u64>),
     /// The first after the run has ended.
@@ -278,16 +278,24 @@ impl Schedule {
     }
 
     /// What to do with the occurrence at `due_ms`, claimed at `now_ms`.
-    pub(crate) fn plan(&self, due_ms: u64, now_ms: u64, missed: Missed, attempt: u32) -> Plan {
+    pub(crate) fn plan(
+        &self,
+        due_ms: u64,
+        now_ms: u64,
+        missed: Missed,
+        attempt: u32,
+    ) -> OccurrenceAction {
         let after = self.after(due_ms);
         let is_missed = attempt <= 1 && after.is_some_and(|after| after <= now_ms);
         match missed {
-            Missed::Skip if is_missed => Plan::Pass { next: self.after(now_ms) },
-            Missed::Skip => Plan::Run { next: Next::AfterTheRun },
-            Missed::Once => Plan::Run { next: Next::Is(self.after(now_ms.max(due_ms))) },
+            Missed::Skip if is_missed => OccurrenceAction::Pass { next: self.after(now_ms) },
+            Missed::Skip => OccurrenceAction::Run { next: NextOccurrence::AfterTheRun },
+            Missed::Once => {
+                OccurrenceAction::Run { next: NextOccurrence::Is(self.after(now_ms.max(due_ms))) }
+            }
             Missed::All(most) => match self.oldest_of(most, due_ms, now_ms) {
-                Some(oldest) if is_missed => Plan::Pass { next: Some(oldest) },
-                _ => Plan::Run { next: Next::Is(after) },
+                Some(oldest) if is_missed => OccurrenceAction::Pass { next: Some(oldest) },
+                _ => OccurrenceAction::Run { next: NextOccurrence::Is(after) },
             },
         }
     }

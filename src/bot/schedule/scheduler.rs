@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Scheduled;
-use super::job::{Next, Plan};
+use super::job::{NextOccurrence, OccurrenceAction};
 use super::tick::Tick;
 use crate::bot::delivery::send::back_off;
 use crate::bot::error::{Result, RuntimeError};
@@ -99,6 +99,7 @@ async fn run(
         Outcome::Failed(RuntimeError::Job { job: job.clone(), attempt, source })
     };
     let until = scheduled.job.within.map(|within| runtime.clock.now() + within);
+    let _at_work = runtime.drain.runs_job();
     let cutting = runtime.reached(Phase::Cutting);
     tokio::pin!(lost, cutting);
     let mut called = scheduled.handler.call(&mut tick);
@@ -112,7 +113,7 @@ async fn run(
             Driven::Done(Err(error)) => failed(error),
             Driven::Panicked(what) => failed(format!("it panicked: {what}").into()),
             // A job waits for no answer and has no turn to lose.
-            Driven::Waits | Driven::Cut(_) => Outcome::Done,
+            Driven::Waits | Driven::Aborted(_) => Outcome::Done,
         },
         () = runtime.clock.sleep_until(until.unwrap_or_else(BootInstant::never)) => {
             failed("it took longer than it may; see Job::within".into())
@@ -145,7 +146,14 @@ pub(crate) async fn durable(runtime: Arc<Runtime>, scheduled: Arc<Scheduled>) {
         match worked {
             Ok(()) => failures = 0,
             Err(error) => {
-                tracing::warn!(job = %worker.scheduled.job, %error, "the job's task is out of reach");
+                // Once is an election, or another replica that was faster.
+                match failures {
+                    0..3 => tracing::debug!(job = %worker.scheduled.job, %error, "asking again"),
+                    _ => {
+                        let job = &worker.scheduled.job;
+                        tracing::warn!(%job, %error, "the job's task is out of reach");
+                    }
+                }
                 let until = worker.runtime.clock.now() + back_off(failures);
                 failures += 1;
                 tokio::select! {
@@ -203,6 +211,11 @@ impl Worker {
                 }
                 Some(free) if free.claimed_by.is_none() && free.body == self.body => {
                     if !self.came_due(free).await? {
+                        continue;
+                    }
+                    // The others wait for it, too.
+                    if self.runtime.drain.is_on() {
+                        self.runtime.drain.becomes(false).await;
                         continue;
                     }
                     let due_ms = free.due_ms;
@@ -283,11 +296,11 @@ impl Worker {
         let now_ms = runtime.store.now_ms();
         let plan = scheduled.schedule.plan(due_ms, now_ms, scheduled.job.missed, attempt);
         let next = match plan {
-            Plan::Pass { next } => {
+            OccurrenceAction::Pass { next } => {
                 tracing::info!(job = %scheduled.job, due_ms, "missed, and passed over");
                 return self.finish(due_ms, by, next).await;
             }
-            Plan::Run { next } => next,
+            OccurrenceAction::Run { next } => next,
         };
         if attempt > scheduled.job.attempts {
             // Whoever ran it before died each time.
@@ -312,7 +325,7 @@ impl Worker {
                 let until = runtime.clock.now() + wait.min(HOLD_OFF_MAX);
                 self.held_off = Some((due_ms, until));
                 let back = || runtime.store.return_task(&self.id, due_ms, by);
-                self.settled(by, back).await
+                self.until_answered(by, back).await
             }
             Outcome::Lost => {
                 let (key, reason) = (format!("job:{}", self.id), LostReason::Expired);
@@ -324,10 +337,10 @@ impl Worker {
         }
     }
 
-    fn after(&self, next: Next, due_ms: u64) -> Option<u64> {
+    fn after(&self, next: NextOccurrence, due_ms: u64) -> Option<u64> {
         match next {
-            Next::Is(next) => next,
-            Next::AfterTheRun => {
+            NextOccurrence::Is(next) => next,
+            NextOccurrence::AfterTheRun => {
                 self.scheduled.schedule.after(self.runtime.store.now_ms().max(due_ms))
             }
         }
@@ -338,7 +351,7 @@ impl Worker {
         due_ms: u64,
         by: Incarnation,
         attempts: u32,
-        next: Next,
+        next: NextOccurrence,
     ) -> Result<(), CommitError> {
         self.finish(due_ms, by, self.after(next, due_ms)).await?;
         let id = self.id.clone();
@@ -353,12 +366,16 @@ impl Worker {
         next_ms: Option<u64>,
     ) -> Result<(), CommitError> {
         let store = &self.runtime.store;
-        self.settled(by, || store.finish_task(&self.id, due_ms, by, next_ms)).await
+        self.until_answered(by, || store.finish_task(&self.id, due_ms, by, next_ms)).await
     }
 
     /// Asks until there is an answer, or the claim has ended with its session. Asking again is
     /// harmless: what was done already is refused.
-    async fn settled<F>(&self, by: Incarnation, ask: impl Fn() -> F) -> Result<(), CommitError>
+    async fn until_answered<F>(
+        &self,
+        by: Incarnation,
+        ask: impl Fn() -> F,
+    ) -> Result<(), CommitError>
     where
         F: Future<Output = Result<bool, CommitError>>,
     {

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::job::{Job, Missed, Next, Plan, Schedule};
+use super::job::{Job, Missed, NextOccurrence, OccurrenceAction, Schedule};
 use crate::bot::error::Fault;
 
 /// 2026-01-01T00:00:00Z.
@@ -90,25 +90,31 @@ fn g4_what_is_missed_is_skipped_run_once_or_made_up_for() {
     let every = schedule(&Job::every("10s"));
     let at = |seconds: u64| NEW_YEAR + seconds * 1_000;
     let plan = |now, missed, attempt| every.plan(at(10), at(now), missed, attempt);
-    let run = |next| Plan::Run { next: Next::Is(Some(at(next))) };
+    let run = |next| OccurrenceAction::Run { next: NextOccurrence::Is(Some(at(next))) };
     // In time, if late: the one after it is not due yet.
-    assert_eq!(plan(19, Missed::Skip, 1), Plan::Run { next: Next::AfterTheRun });
+    assert_eq!(
+        plan(19, Missed::Skip, 1),
+        OccurrenceAction::Run { next: NextOccurrence::AfterTheRun }
+    );
     assert_eq!(plan(19, Missed::Once, 1), run(20));
     assert_eq!(plan(19, Missed::All(3), 1), run(20));
     // 20, 30 and 40 came meanwhile.
-    assert_eq!(plan(45, Missed::Skip, 1), Plan::Pass { next: Some(at(50)) });
+    assert_eq!(plan(45, Missed::Skip, 1), OccurrenceAction::Pass { next: Some(at(50)) });
     assert_eq!(plan(45, Missed::Once, 1), run(50));
     assert_eq!(plan(45, Missed::All(9), 1), run(20));
     assert_eq!(plan(45, Missed::All(4), 1), run(20), "four with itself");
-    assert_eq!(plan(45, Missed::All(3), 1), Plan::Pass { next: Some(at(20)) });
-    assert_eq!(plan(45, Missed::All(1), 1), Plan::Pass { next: Some(at(40)) });
+    assert_eq!(plan(45, Missed::All(3), 1), OccurrenceAction::Pass { next: Some(at(20)) });
+    assert_eq!(plan(45, Missed::All(1), 1), OccurrenceAction::Pass { next: Some(at(40)) });
     // What has begun is not missed.
-    assert_eq!(plan(45, Missed::Skip, 2), Plan::Run { next: Next::AfterTheRun });
+    assert_eq!(
+        plan(45, Missed::Skip, 2),
+        OccurrenceAction::Run { next: NextOccurrence::AfterTheRun }
+    );
     assert_eq!(plan(45, Missed::All(1), 2), run(20));
 
     let daily = schedule(&Job::cron("0 9 * * *").zone("Asia/Tokyo"));
     let (due, now) = (ms("2026-05-01T00:00:00Z"), ms("2026-05-20T12:00:00Z"));
-    let two = Plan::Pass { next: Some(ms("2026-05-19T00:00:00Z")) };
+    let two = OccurrenceAction::Pass { next: Some(ms("2026-05-19T00:00:00Z")) };
     assert_eq!(daily.plan(due, now, Missed::All(2), 1), two);
 }
 

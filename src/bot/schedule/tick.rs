@@ -77,7 +77,7 @@ impl Tick {
     ) -> Result<(), PostError> {
         let id = match &self.id {
             Some(id) => format!("job-{id}-{}-{}", self.due_ms, self.posts),
-            None => format!("job-{}", crate::outside::uuid()),
+            None => format!("job-{}", crate::env::uuid()),
         };
         self.posts += 1;
         self.handle.post_as(id, chat, content.into()).await

@@ -1,27 +1,32 @@
 //! What is handled inside of a conversation without being its answer, and the first word of somebody.
 
-use sha2::{Digest, Sha256};
+use serde::Deserialize;
 
+use super::give_on::Given;
 use super::run_step::drive;
-use super::state::{End, Found, TurnRun};
+use super::state::{End, Fresh, OpenConversation, TurnRun};
 use crate::bot::context::Ctx;
-use crate::bot::error::RuntimeError;
+use crate::bot::conversation::code::StartPoint;
+use crate::bot::delivery::record;
+use crate::bot::error::{EnterError, RuntimeError};
+use crate::bot::events::Event;
+use crate::bot::people::first_contact;
 use crate::bot::route::Routed;
 use crate::bot::runtime::live_chats::Held;
-use crate::store::{Consistency, Expect, Op, RowKey, Table};
+use crate::store::{Consistency, Expect, Op};
 
 impl TurnRun {
     /// Hands the message to a route that works anywhere; then the conversation asks again. One that waited
     /// at another replica runs its step from the beginning, which asks by itself.
     pub(crate) async fn aside(
         &self,
-        found: Found,
+        found: OpenConversation,
         routed: &Routed,
         ctx: &mut Ctx,
         held: &mut Held,
     ) -> End {
         if let Err(end) = self.run_handler(routed, ctx).await {
-            if let (Found::Memory(live), End::Failed(_)) = (found, &end) {
+            if let (OpenConversation::Memory(live), End::Failed(_)) = (found, &end) {
                 self.put(held, live);
             }
             return end;
@@ -30,14 +35,72 @@ impl TurnRun {
             return self.enter(entering, ctx).await;
         }
         match found {
-            Found::Memory(live) => {
+            OpenConversation::Memory(live) => {
                 if let Some(question) = live.core.question() {
                     self.say_for(live.flow.plan.name, live.core.clone(), question).await;
                 }
                 End::Waits(Box::new(live))
             }
-            Found::Stored(checkpoint) => self.ask_again(*checkpoint, ctx).await,
-            Found::Nothing | Found::Garbage(_) => End::Over,
+            OpenConversation::Stored(checkpoint) => self.ask_again(*checkpoint, ctx).await,
+            OpenConversation::Nothing | OpenConversation::Garbage(_) => End::Over,
+        }
+    }
+
+    /// Begins the flow that a message of the bot's own asks for, unless the chat is in a conversation.
+    pub(crate) async fn entered_from_outside(&self, held: &mut Held) {
+        let found = self.look(held).await;
+        if matches!(found, Ok(OpenConversation::Nothing)) && self.is_for_another().await {
+            return;
+        }
+        let end = match found {
+            Err(error) => return self.failed(error).await,
+            Ok(OpenConversation::Nothing) => self.begin_stored().await,
+            // An earlier attempt at this very message came so far.
+            Ok(OpenConversation::Stored(begun)) if self.is_its(&begun) => {
+                let mut ctx = Ctx::new(self.scope.clone(), self.runtime.services.clone());
+                self.resume(*begun, &mut ctx).await
+            }
+            // A note about a conversation that is gone.
+            Ok(OpenConversation::Stored(gone)) if gone.stub.is_some() => self.begin_stored().await,
+            Ok(found) => {
+                let flow = record::Enter::deserialize(&self.scope.message().extra);
+                let (key, flow) = (self.chat(), flow.map(|enter| enter.flow).unwrap_or_default());
+                self.runtime.events.emit(Event::NotEntered { key, flow });
+                End::Stopped(found.into_live().map(Box::new))
+            }
+        };
+        self.finish(end, held).await;
+    }
+
+    /// Whether the flow to begin is one of another version's, and a replica that may have it got the message.
+    async fn is_for_another(&self) -> bool {
+        let enter = record::Enter::deserialize(&self.scope.message().extra);
+        let unknown = |enter: record::Enter| !self.runtime.flows.contains_key(enter.flow.as_str());
+        // What cannot be given on fails here, and is tried again.
+        enter.is_ok_and(unknown) && matches!(self.give_on().await, Ok(Given::Away))
+    }
+
+    async fn begin_stored(&self) -> End {
+        let failed = |source| End::FailedForGood(RuntimeError::Enter { chat: self.chat(), source });
+        let enter = match record::Enter::deserialize(&self.scope.message().extra) {
+            Ok(enter) => enter,
+            Err(error) => {
+                return failed(EnterError::State { flow: String::new(), why: error.to_string() });
+            }
+        };
+        let record::Enter { flow: name, version, state } = enter;
+        let Some(flow) = self.runtime.flows.get(name.as_str()) else {
+            // A replica of another version may have it.
+            let source = EnterError::UnknownFlow { flow: name };
+            return End::Failed(RuntimeError::Enter { chat: self.chat(), source });
+        };
+        let keeps = self.runtime.keeps_initial() && self.runtime.coordinated;
+        let initial = keeps.then(|| state.clone());
+        let from = StartPoint::Start { state, same: version == flow.plan.version };
+        let fresh = Fresh::new(self.scope.origin(), 0);
+        match self.live(flow, fresh, None, from, initial) {
+            Ok(live) => self.converse(live, Vec::new(), true, false).await,
+            Err(error) => failed(EnterError::State { flow: name, why: format!("{error:?}") }),
         }
     }
 
@@ -56,9 +119,7 @@ impl TurnRun {
         if !self.runtime.routes.ask_for_first_contact() {
             return Ok(false);
         }
-        let digest = Sha256::digest(self.chat());
-        let digest: String = digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-        let row = RowKey::new(Table::Kv, format!("botmesh.contact/{digest}"));
+        let row = first_contact(self.scope.chat());
         let failed = |source| RuntimeError::Store { chat: self.chat(), source };
         let known = self.runtime.store.read(&row, Consistency::Linearizable).await;
         if let Some(known) = known.map_err(failed)? {

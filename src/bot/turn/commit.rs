@@ -11,6 +11,7 @@ use crate::bot::conversation::checkpoint::Keeping;
 use crate::bot::delivery::send::back_off;
 use crate::bot::delivery::send_state::Sender;
 use crate::bot::error::{EnterError, RuntimeError};
+use crate::bot::runtime::lifecycle::tell_of_failure;
 use crate::bot::runtime::live_chats::{Held, Live, LiveRow};
 use crate::bot::runtime::services::Phase;
 use crate::bot::runtime::timers;
@@ -19,7 +20,15 @@ use crate::provider::room;
 use crate::store::{CommitError, Expect, Op, Outgoing};
 use crate::types::Revision;
 
-/// Longest wait before a message is tried again.
+/// The pauses after failed attempts at a message. Together they outlast the restart of a database; the chat's
+/// next messages wait, those of others do not.
+const PAUSES: [Duration; 4] = [
+    Duration::from_millis(100),
+    Duration::from_secs(1),
+    Duration::from_secs(8),
+    Duration::from_secs(30),
+];
+/// The wait before a timer that could not act is tried again.
 const RETRY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// What becomes of the chat's conversation with the turn's last commit.
@@ -55,12 +64,37 @@ impl TurnRun {
             End::Over | End::Unanswered => self.commit(After::Over, held).await,
             End::Stopped(live) => self.commit(After::Same(live), held).await,
             End::Lost(reason) => self.lost(reason),
+            End::Failed(error) if self.is_given_up(&error) => {
+                self.runtime.events.error(Some(self.chat()), error);
+                // Nothing of the attempt counts.
+                drop((
+                    self.scope.take_said(),
+                    self.scope.take_writes(),
+                    self.scope.take_remembered(),
+                ));
+                // The dead letter's event tells the user.
+                if self.runtime.coordinator.give_up_message(self.scope.turn()).await {
+                    return;
+                }
+                if let Err(reason) = self.scope.check() {
+                    return self.lost(reason);
+                }
+                let (ticket, id) = (self.scope.turn().ticket(), &self.scope.message().id);
+                tell_of_failure(&self.runtime, &self.chat(), ticket, id);
+                self.commit(After::Same(None), held).await;
+            }
             End::Failed(error) => self.failed(error).await,
             End::FailedForGood(error) => {
                 self.runtime.events.error(Some(self.chat()), error);
                 self.commit(After::Over, held).await;
             }
         }
+    }
+
+    /// Whether the bot's author says that another try is of no use.
+    fn is_given_up(&self, error: &RuntimeError) -> bool {
+        let again = self.runtime.retry_if.as_ref().filter(|_| self.scope.journaled().is_some());
+        again.is_some_and(|again| !again(error, self.attempt))
     }
 
     /// Keeps a conversation that waits, its timer armed.
@@ -81,7 +115,14 @@ impl TurnRun {
     /// Ends the turn with all it did, in one commit.
     async fn commit(&self, after: After, held: &mut Held) {
         let turn = self.scope.turn();
-        let effects = match self.effects(&after) {
+        let remembered = match self.remembered().await {
+            Ok(remembered) => remembered,
+            Err(error) => {
+                drop((after, self.scope.take_said()));
+                return self.failed(error).await;
+            }
+        };
+        let effects = match self.effects(&after, remembered) {
             Ok(effects) => effects,
             Err(error) => {
                 drop(after);
@@ -141,7 +182,7 @@ impl TurnRun {
         }
     }
 
-    fn effects(&self, after: &After) -> Result<Effects, RuntimeError> {
+    fn effects(&self, after: &After, remembered: Option<Op>) -> Result<Effects, RuntimeError> {
         let ticket = self.scope.turn().ticket();
         let (mut ops, mut wrote) = (Vec::new(), None);
         let keeping = match after {
@@ -170,6 +211,8 @@ impl TurnRun {
         }
         let said = self.scope.take_said();
         ops.extend(self.scope.sends(&said));
+        ops.extend(remembered);
+        ops.extend(self.scope.take_writes());
         if self.scope.journaled().is_some() {
             ops.push(Op::Acknowledge(ticket));
         }
@@ -268,14 +311,39 @@ impl TurnRun {
 
     /// Reports a failure and waits a little before the message comes again.
     pub(crate) async fn failed(&self, error: RuntimeError) {
+        // A defect is no outage: waiting does not mend it.
+        let is_defect = matches!(error, RuntimeError::Panicked { .. });
         self.runtime.events.error(Some(self.chat()), error);
         if self.scope.journaled().is_none() {
             // It does not come again, and what it said was said.
             let said = self.scope.take_said();
             return self.scope.deliver(&said).await;
         }
-        let wait = Duration::from_millis(25) * 2_u32.saturating_pow(self.attempt.min(6));
-        self.pause(wait.min(RETRY_WAIT_MAX)).await;
+        let known = self.runtime.coordinator.interruptions(self.scope.turn());
+        if known.is_some_and(|known| known.left <= 1) {
+            return; // It was the last one.
+        }
+        let at = usize::try_from(self.attempt).unwrap_or(usize::MAX).saturating_sub(1);
+        let wait = match PAUSES.get(at) {
+            _ if is_defect => PAUSES[0],
+            Some(wait) => *wait,
+            // By default it was the last one. Where a group allows more, they come at this pace.
+            None if at == PAUSES.len() => return,
+            None => PAUSES[PAUSES.len() - 1],
+        };
+        // What fails in some chats must not keep others from being heard.
+        let pausing = self.runtime.pauses.try_acquire();
+        if pausing.is_ok() {
+            self.places.lock().clear();
+        }
+        let until = self.runtime.clock.now() + wait;
+        tokio::select! {
+            biased;
+            () = self.runtime.clock.sleep_until(until) => {}
+            _ = self.scope.turn().lost() => {}
+            // Another replica need not wait.
+            () = self.runtime.reached(Phase::Closing) => {}
+        }
     }
 
     /// Waits, but not past the turn's loss or the bot's end.

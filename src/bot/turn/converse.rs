@@ -7,9 +7,9 @@ use serde_json::Value;
 
 use super::early_commit::Progress;
 use super::run_step::{Driven, drive};
-use super::state::{End, Found, Fresh, TurnRun};
+use super::state::{End, Fresh, OpenConversation, TurnRun};
 use crate::bot::context::Ctx;
-use crate::bot::conversation::code::{BeginError, Ended, From};
+use crate::bot::conversation::code::{BeginError, Ended, StartPoint};
 use crate::bot::conversation::core::{Core, Due, Given, Replay};
 use crate::bot::conversation::flow::AnyFlow;
 use crate::bot::conversation::flow_id::Entering;
@@ -30,11 +30,12 @@ impl TurnRun {
         flow: &AnyFlow,
         fresh: Fresh,
         replay: Option<Replay>,
-        from: From,
+        from: StartPoint,
         initial: Option<Value>,
     ) -> Result<Live, BeginError> {
         let timeout = flow.plan.timeout.or(self.runtime.conversation_timeout);
-        let core = Core::new(fresh.id, fresh.visit, replay, timeout);
+        let trail = fresh.trail.remembering(!flow.plan.back.is_empty());
+        let core = Core::new(fresh.id, fresh.visit, replay, timeout, trail);
         let running = flow.begin(core.clone(), from)?;
         let flow = flow.clone();
         Ok(Live { flow, core, running, row: None, initial, stored: None, sleeper: None })
@@ -42,13 +43,30 @@ impl TurnRun {
 
     /// Gives the message to the conversation that waits in memory.
     pub(crate) async fn answered(&self, live: Live, ctx: &Ctx) -> End {
+        if live.core.is_rest_of_album(&ctx.heard()) {
+            return End::Stopped(Some(Box::new(live)));
+        }
         if let Some(end) = self.cancelled(&live.flow, &live.core.id, ctx).await {
             self.let_go(live, ConvoError::Cancelled).await;
             return end;
         }
         let again = live.row.is_some_and(|row| !row.stub);
+        if live.flow.plan.goes_back(ctx.text())
+            && let Some(before) = self.gone_back(&live)
+        {
+            return self.converse(before, Vec::new(), again, ctx.is_changed()).await;
+        }
         let given = vec![Given::Message(ctx.heard())];
         self.converse(live, given, again, ctx.is_changed()).await
+    }
+
+    /// The conversation at the step before, as that was entered.
+    fn gone_back(&self, live: &Live) -> Option<Live> {
+        let (to, trail) = live.core.back()?;
+        let fresh = Fresh { id: live.core.id.clone(), visit: live.core.step().1, trail };
+        let from = StartPoint::Checkpoint { step: to.step, state: to.state, same: true };
+        let before = self.live(&live.flow, fresh, None, from, live.initial.clone()).ok()?;
+        Some(Live { row: live.row, ..before })
     }
 
     /// Where the message is the flow's cancelling word, says so.
@@ -138,7 +156,7 @@ impl TurnRun {
             && core.midway().is_some()
             && let Err(reason) = run.progress.enter().await
         {
-            return (Driven::Cut(reason), core.take_back());
+            return (Driven::Aborted(reason), core.take_back());
         }
         let waits = || core.waits();
         let early = run.progress.clone();
@@ -157,8 +175,9 @@ impl TurnRun {
             return Err(self.step_error(flow, step, "it switched to nothing".into()));
         };
         // Two conversations begun by one message have one name: their visits tell them apart.
-        let fresh = Fresh { id: self.scope.origin().to_owned(), visit: live.core.step().1 };
-        self.begin(Entering { flow, state }, fresh)
+        let fresh = Fresh::new(self.scope.origin(), live.core.step().1);
+        let next = self.begin(Entering { flow, state }, fresh);
+        next.inspect(|next| next.core.has_come_at(live.core.came_at()))
             .map_err(|source| RuntimeError::Enter { chat: self.chat(), source })
     }
 
@@ -174,7 +193,7 @@ impl TurnRun {
         let (flow, step) = (live.flow.plan.name, core.step().0);
         match driven {
             Driven::Waits => End::Waits(Box::new(live)),
-            Driven::Cut(reason) => {
+            Driven::Aborted(reason) => {
                 core.interrupt(ConvoError::LeaseLost { chat: self.chat(), reason });
                 End::Lost(reason)
             }
@@ -182,7 +201,7 @@ impl TurnRun {
             Driven::Done(Ended::Failed(source)) => match core.interrupted() {
                 Some(ConvoError::LeaseLost { reason, .. }) => End::Lost(reason),
                 _ if core.gave_up() => {
-                    tracing::info!(chat = %self.scope.chat(), %source, "a conversation gave up");
+                    tracing::info!(chat = %self.scope.shown(), %source, "a conversation gave up");
                     End::Over
                 }
                 _ => step_failed(again, self.step_error(flow, step, source)),
@@ -206,13 +225,25 @@ impl TurnRun {
     /// chat's conversation, and is dropped otherwise.
     pub(crate) async fn timer(&self, held: &mut Held, wait: u64) {
         let live = match self.look(held).await {
-            Ok(Found::Memory(live)) => live,
+            Ok(OpenConversation::Memory(live)) => live,
             Ok(_) => return,
             Err(error) => {
                 self.runtime.events.error(Some(self.chat()), error);
                 return self.put_later(held);
             }
         };
+        match self.with_person().await {
+            Ok(None) => {}
+            // It waits as it is, and is not hurried.
+            Ok(Some(_)) => {
+                held.put(Live { sleeper: None, ..live });
+                return self.scope.turn().keep(self.scope.said_so_far());
+            }
+            Err(_) => {
+                held.put(live);
+                return self.put_later(held);
+            }
+        }
         self.hold_for(&live.flow, &live.core);
         let end = match live.core.due(wait, self.runtime.clock.now()) {
             Due::Nothing => {

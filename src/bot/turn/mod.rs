@@ -9,8 +9,8 @@
 //! Invariants:
 //! 1. Nothing of a turn is written after it was lost: every write is fenced, and a step is cut by
 //!    dropping it, with what it could say (guarantee C10).
-//! 2. A chat's conversation is resumed in memory only where this incarnation held the turn before
-//!    and the stored checkpoint is the one this memory matches (guarantee C2).
+//! 2. A chat's conversation is resumed in memory only where the stored checkpoint is the very one this
+//!    memory left; or, where none is stored, where this incarnation held the turn before (guarantee C2).
 //! 3. A message that had no effect is not acknowledged: it returns to its place and is tried again,
 //!    until it becomes a dead letter (guarantee C9).
 //!
@@ -19,7 +19,9 @@
 //! | `scope` | the message, the right to act, and what was said so far |
 //! | `state` | what a turn works with, and the ways it can end |
 //! | `resume` | continues a conversation that another replica, or an earlier life, has stored |
+//! | `give_on` | gives the message to a replica that knows the conversation |
 //! | `aside` | what is handled inside of a conversation without being its answer |
+//! | `people` | who may talk, who talks to a person, what is remembered |
 //! | `converse` | feeds, cancels and switches conversations |
 //! | `run_step` | runs the author's code until it ends, waits or runs out of time |
 //! | `early_commit` | commits inside a long step |
@@ -29,6 +31,8 @@ pub(crate) mod aside;
 pub(crate) mod commit;
 pub(crate) mod converse;
 pub(crate) mod early_commit;
+pub(crate) mod give_on;
+pub(crate) mod people;
 pub(crate) mod resume;
 pub(crate) mod run_step;
 pub(crate) mod scope;
@@ -40,16 +44,14 @@ use super::conversation::checkpoint::Checkpoint;
 use super::conversation::code::BeginError;
 use super::conversation::flow_id::Entering;
 use super::delivery::record;
-use super::delivery::send_state::Sender;
 use super::error::{EnterError, RuntimeError};
 use super::hooks::Pass;
 use super::runtime::live_chats::{Held, Live};
-use crate::provider::room;
-use crate::store::{Consistency, Op};
+use crate::store::Consistency;
 use crate::types::Message;
 use run_step::{Driven, drive};
 use scope::{Cause, Stored};
-use state::{End, Found, Fresh, TurnRun};
+use state::{End, Fresh, OpenConversation, TurnRun};
 
 impl TurnRun {
     pub(crate) async fn run(&self, held: &mut Held) {
@@ -59,23 +61,27 @@ impl TurnRun {
         if self.scope.message().kind == record::KIND_POST {
             return self.post(held).await;
         }
+        if self.scope.message().kind == record::KIND_ENTER {
+            return self.entered_from_outside(held).await;
+        }
+        if self.scope.message().kind == record::KIND_FORGET {
+            return self.forget(held).await;
+        }
         let found = match self.look(held).await {
             Ok(found) => found,
             Err(error) => return self.failed(error).await,
         };
         let mut ctx = Ctx::new(self.scope.clone(), self.runtime.services.clone());
+        let Some(found) = self.for_here(found, &ctx, held).await else { return };
         let end = match self.hooks(self.hooked(&found), &mut ctx).await {
             Ok(Pass::On) => {
-                let talks = matches!(found, Found::Memory(_) | Found::Stored(_));
-                match self.runtime.routes.find_anywhere(&ctx.heard()).filter(|_| talks) {
-                    Some(routed) => self.aside(found, routed, &mut ctx, held).await,
-                    None => self.handle(found, &mut ctx).await,
-                }
+                self.remember_user(&ctx);
+                self.hear(found, &mut ctx, held).await
             }
             Ok(Pass::Stop) => End::Stopped(found.into_live().map(Box::new)),
             Err(end) => {
                 // The conversation has not seen the message, and is there for its next attempt.
-                if let (Found::Memory(live), End::Failed(_)) = (found, &end) {
+                if let (OpenConversation::Memory(live), End::Failed(_)) = (found, &end) {
                     self.put(held, live);
                 }
                 end
@@ -88,15 +94,38 @@ impl TurnRun {
         self.finish(end, held).await;
     }
 
+    /// Gives the message to whoever it is for.
+    async fn hear(&self, found: OpenConversation, ctx: &mut Ctx, held: &mut Held) -> End {
+        match self.with_person().await {
+            Ok(None) => {}
+            Ok(Some(routed)) => return self.to_person(found, routed, ctx, held).await,
+            Err(end) => {
+                if let OpenConversation::Memory(live) = found {
+                    self.put(held, live);
+                }
+                return end;
+            }
+        }
+        let talks = matches!(found, OpenConversation::Memory(_) | OpenConversation::Stored(_));
+        match self.runtime.routes.find_anywhere(&ctx.heard()).filter(|_| talks) {
+            Some(routed) => self.aside(found, routed, ctx, held).await,
+            None => self.handle(found, ctx).await,
+        }
+    }
+
     pub(crate) fn chat(&self) -> String {
         self.scope.chat().to_string()
     }
 
     /// Looks at memory and store. Where the store cannot be read, what is in memory stays there: the
     /// next turn looks again whether it still is the chat's conversation.
-    pub(crate) async fn look(&self, held: &mut Held) -> Result<Found, RuntimeError> {
+    pub(crate) async fn look(&self, held: &mut Held) -> Result<OpenConversation, RuntimeError> {
         let turn = self.scope.turn();
-        let mine = turn.previous_holder() == Some(turn.incarnation());
+        let mine = match turn.previous_holder() {
+            Some(holder) => holder == turn.incarnation(),
+            // Forgotten over other chats. There is nobody else where the bot is one process.
+            None => !self.runtime.coordinated,
+        };
         let how = match self.runtime.fenced_store {
             true => Consistency::Under(turn),
             false => Consistency::Linearizable,
@@ -105,20 +134,25 @@ impl TurnRun {
         let row = row.map_err(|source| RuntimeError::Store { chat: self.chat(), source })?;
         let stored = row.as_ref().map(|row| row.revision);
         self.scope.set_stored(Stored::Known(stored));
-        if let Some(live) = held.take().filter(|live| mine && live.matching().with(stored)) {
-            return Ok(Found::Memory(live));
+        let is_current = |live: &Live| match mine {
+            true => live.matching().with(stored),
+            // Whoever had the chat since has not touched its conversation. Only fenced writes tell that.
+            false => self.runtime.fenced_store && live.matching().is_exactly(stored),
+        };
+        if let Some(live) = held.take().filter(is_current) {
+            return Ok(OpenConversation::Memory(live));
         }
         Ok(match row.map(|row| Checkpoint::decode(&row.value)) {
-            None => Found::Nothing,
-            Some(Ok(checkpoint)) => Found::Stored(Box::new(checkpoint)),
-            Some(Err(why)) => Found::Garbage(why),
+            None => OpenConversation::Nothing,
+            Some(Ok(checkpoint)) => OpenConversation::Stored(Box::new(checkpoint)),
+            Some(Err(why)) => OpenConversation::Garbage(why),
         })
     }
 
     /// What an earlier attempt at this message kept of the hooks' work; `Some(None)` = they ran and
     /// nothing has to be kept.
-    fn hooked(&self, found: &Found) -> Option<Option<Message>> {
-        let Found::Stored(checkpoint) = found else { return None };
+    fn hooked(&self, found: &OpenConversation) -> Option<Option<Message>> {
+        let OpenConversation::Stored(checkpoint) = found else { return None };
         Some(checkpoint.hooked(self.scope.journaled()?)?.cloned())
     }
 
@@ -129,6 +163,9 @@ impl TurnRun {
                 ctx.set_heard(message);
             }
             return Ok(Pass::On);
+        }
+        if !self.is_admitted().await? {
+            return Ok(Pass::Stop);
         }
         for hook in &self.runtime.hooks {
             let driven = {
@@ -159,7 +196,7 @@ impl TurnRun {
                 source: source.into(),
             })),
             Driven::Panicked(panic) => Err(self.panicked(format!("handler {what}"), panic)),
-            Driven::Cut(reason) => Err(End::Lost(reason)),
+            Driven::Aborted(reason) => Err(End::Lost(reason)),
             // It has nothing to wait at.
             Driven::Waits => Err(End::Over),
         }
@@ -170,12 +207,12 @@ impl TurnRun {
         End::Failed(RuntimeError::Panicked { chat, place, attempt, what })
     }
 
-    async fn handle(&self, found: Found, ctx: &mut Ctx) -> End {
+    async fn handle(&self, found: OpenConversation, ctx: &mut Ctx) -> End {
         match found {
-            Found::Nothing => self.route(ctx).await,
-            Found::Memory(live) => self.answered(live, ctx).await,
-            Found::Stored(checkpoint) => self.resume(*checkpoint, ctx).await,
-            Found::Garbage(why) => self.garbage(why, ctx).await,
+            OpenConversation::Nothing => self.route(ctx).await,
+            OpenConversation::Memory(live) => self.answered(live, ctx).await,
+            OpenConversation::Stored(checkpoint) => self.resume(*checkpoint, ctx).await,
+            OpenConversation::Garbage(why) => self.garbage(why, ctx).await,
         }
     }
 
@@ -200,7 +237,7 @@ impl TurnRun {
 
     /// Begins the conversation a handler asked for.
     pub(crate) async fn enter(&self, entering: Entering, ctx: &Ctx) -> End {
-        let fresh = Fresh { id: self.scope.origin().to_owned(), visit: 0 };
+        let fresh = Fresh::new(self.scope.origin(), 0);
         match self.begin(entering, fresh) {
             Ok(live) => self.converse(live, Vec::new(), true, ctx.is_changed()).await,
             Err(source) => End::Failed(RuntimeError::Enter { chat: self.chat(), source }),
@@ -215,7 +252,7 @@ impl TurnRun {
         };
         let keeps = self.runtime.keeps_initial() && self.runtime.coordinated;
         let initial = keeps.then(|| flow.encode(&*entering.state)).flatten();
-        let from = super::conversation::code::From::Entry(entering.state);
+        let from = super::conversation::code::StartPoint::Entry(entering.state);
         self.live(flow, fresh, None, from, initial).map_err(|error| match error {
             BeginError::Undecodable(why) => EnterError::State { flow: name, why },
             _ => EnterError::OtherState { flow: name },
@@ -223,11 +260,12 @@ impl TurnRun {
     }
 
     /// Says what the bot itself posted (guarantee G5). The chat's conversation is none the wiser: what of
-    /// it is in memory stays, unless another replica held the turn in between.
+    /// it is in memory stays, unless it went on elsewhere.
     async fn post(&self, held: &mut Held) {
-        let turn = self.scope.turn();
-        if turn.previous_holder() != Some(turn.incarnation()) {
-            drop(held.take());
+        match self.look(held).await {
+            Ok(OpenConversation::Memory(live)) => held.put(live),
+            Ok(_) => {}
+            Err(error) => return self.failed(error).await,
         }
         let id = format!("{}/{}/post", self.scope.chat(), self.scope.origin());
         let content = record::posted(self.scope.message());
@@ -235,16 +273,12 @@ impl TurnRun {
             let error = RuntimeError::Send { chat: self.chat(), id, source };
             self.runtime.events.error(Some(self.chat()), error);
         }
-        let mut ops = self.scope.sends(&self.scope.take_said());
-        ops.push(Op::Acknowledge(turn.ticket()));
-        // A post is journaled, so it is this commit that ends its turn.
-        ops.push(self.ending().unwrap_or(Op::Release(turn.ticket())));
-        match self.written(ops).await {
-            Ok(_) => {
-                turn.mark_released();
-                Sender::ready(&self.runtime.services, room(self.scope.chat()));
+        match self.remembered().await {
+            Ok(remembered) => {
+                let said = self.scope.sends(&self.scope.take_said());
+                self.end_with(said.into_iter().chain(remembered).collect()).await;
             }
-            Err(error) => self.refused(error),
+            Err(error) => self.failed(error).await,
         }
     }
 }

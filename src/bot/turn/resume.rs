@@ -5,8 +5,8 @@ use super::run_step::drive;
 use super::scope::Stored;
 use super::state::{End, Fresh, TurnRun};
 use crate::bot::context::Ctx;
-use crate::bot::conversation::checkpoint::{Checkpoint, Waits};
-use crate::bot::conversation::code::{BeginError, From};
+use crate::bot::conversation::checkpoint::Checkpoint;
+use crate::bot::conversation::code::{BeginError, StartPoint};
 use crate::bot::conversation::core::{Given, MidStep, Replay};
 use crate::bot::error::RuntimeError;
 use crate::bot::events::{Event, HandoverOutcome, Interruption};
@@ -14,7 +14,7 @@ use crate::bot::handover::{Fallback, Interrupted, Migration};
 use crate::bot::runtime::live_chats::{Live, LiveRow};
 
 /// How a stored step is run again.
-struct Resumed {
+pub(crate) struct Resumed {
     visit: u32,
     replay: Option<Replay>,
     given: Vec<Given>,
@@ -24,7 +24,7 @@ struct Resumed {
 }
 
 /// Why it is not, in short and in words.
-type Lost = (Interruption, String);
+pub(crate) type Lost = (Interruption, String);
 
 impl TurnRun {
     /// Continues from a checkpoint, or leaves it to the fallback.
@@ -34,6 +34,12 @@ impl TurnRun {
         {
             return end;
         }
+        let flow = self.runtime.flows.get(checkpoint.flow.as_str());
+        let goes_back = flow.is_some_and(|flow| flow.plan.goes_back(ctx.text()));
+        let checkpoint = match goes_back && checkpoint.stub.is_none() && !self.is_its(&checkpoint) {
+            true => checkpoint.back(),
+            false => checkpoint,
+        };
         let name = checkpoint.flow.clone();
         match self.revive(&checkpoint, ctx) {
             Ok((live, resumed)) => {
@@ -56,10 +62,7 @@ impl TurnRun {
 
     /// A conversation that waited runs its step from the beginning, and so asks its question again.
     pub(crate) async fn ask_again(&self, checkpoint: Checkpoint, ctx: &mut Ctx) -> End {
-        // As at a later question: a visit of its own, so that nothing it says is taken for said.
-        let waits =
-            checkpoint.waits.map(|waits| Waits { question: waits.question.max(1), ..waits });
-        let checkpoint = Checkpoint { waits, answer: None, ..checkpoint };
+        let checkpoint = checkpoint.at_its_start();
         match self.revive(&checkpoint, ctx) {
             Ok((live, resumed)) => {
                 self.handover(&checkpoint.flow, resumed.outcome);
@@ -77,7 +80,11 @@ impl TurnRun {
         self.fall_back(lost, 1, why, ctx).await
     }
 
-    fn revive(&self, checkpoint: &Checkpoint, ctx: &Ctx) -> Result<(Live, Resumed), Lost> {
+    pub(crate) fn revive(
+        &self,
+        checkpoint: &Checkpoint,
+        ctx: &Ctx,
+    ) -> Result<(Live, Resumed), Lost> {
         let changed = |why: &str| Err((Interruption::Changed, why.to_owned()));
         if let Some(stub) = checkpoint.stub {
             return Err((stub.into(), "it could not be stored".to_owned()));
@@ -92,13 +99,17 @@ impl TurnRun {
             return changed("its steps or its state are others now");
         }
         let resumed = self.how(checkpoint, ctx);
-        let fresh = Fresh { id: checkpoint.conversation.clone(), visit: resumed.visit };
+        let (id, trail) = (checkpoint.conversation.clone(), checkpoint.trail.clone());
+        let fresh = Fresh { id, visit: resumed.visit, trail };
         let (step, state) = (checkpoint.step.clone(), checkpoint.state.clone());
         let same = checkpoint.version == flow.plan.version;
-        let from = From::Checkpoint { step, state, same };
+        let from = StartPoint::Checkpoint { step, state, same };
         let live = self.live(flow, fresh, resumed.replay, from, checkpoint.initial.clone());
         match live {
             Ok(live) => {
+                if self.is_its(checkpoint) {
+                    live.core.has_come_at(checkpoint.came_at);
+                }
                 let row = match self.scope.stored() {
                     Stored::Known(Some(revision)) => Some(LiveRow { revision, stub: false }),
                     _ => None,
@@ -166,7 +177,7 @@ impl TurnRun {
     }
 
     /// Whether the checkpoint was written while this very message was at work.
-    fn is_its(&self, checkpoint: &Checkpoint) -> bool {
+    pub(crate) fn is_its(&self, checkpoint: &Checkpoint) -> bool {
         checkpoint.ticket.is_some() && checkpoint.ticket == self.scope.journaled()
     }
 
@@ -191,7 +202,7 @@ impl TurnRun {
                     self.handover(&lost.name, HandoverOutcome::Reentered(reason));
                     return self.converse(live, Vec::new(), true, ctx.is_changed()).await;
                 }
-                None => tracing::warn!(chat = %self.scope.chat(), name = %lost.name, "no restart"),
+                None => tracing::warn!(chat = %self.scope.shown(), name = %lost.name, "no restart"),
             },
             Fallback::Function(function) => match self.decided(&function, &lost, ctx).await {
                 Ok(None) => {}
@@ -206,7 +217,7 @@ impl TurnRun {
         self.route(ctx).await
     }
 
-    async fn notify(&self, lost: Interrupted, ctx: &Ctx) -> End {
+    pub(crate) async fn notify(&self, lost: Interrupted, ctx: &Ctx) -> End {
         let id = format!("{}/{}/interrupted", self.scope.chat(), self.scope.origin());
         let notice = self.runtime.handover.notice(ctx.lang());
         match self.scope.send(id.clone(), notice.into()).await {
@@ -222,8 +233,8 @@ impl TurnRun {
     fn restarted(&self, lost: &Interrupted, version: u32) -> Option<Live> {
         let flow = self.runtime.flows.get(lost.name.as_str())?;
         let initial = lost.initial.clone()?;
-        let from = From::Start { state: initial.clone(), same: version == flow.plan.version };
-        let fresh = Fresh { id: self.scope.origin().to_owned(), visit: 0 };
+        let from = StartPoint::Start { state: initial.clone(), same: version == flow.plan.version };
+        let fresh = Fresh::new(self.scope.origin(), 0);
         self.live(flow, fresh, None, from, Some(initial)).ok()
     }
 

@@ -23,7 +23,7 @@ pub(crate) enum Driven<T> {
     /// It waits for an answer.
     Waits,
     /// It was cut, or has to be dropped: the turn is lost.
-    Cut(LostReason),
+    Aborted(LostReason),
     /// It panicked.
     Panicked(String),
 }
@@ -77,7 +77,7 @@ pub(crate) async fn drive<T>(
     scope.step_started();
     let watched = runtime.watch.over(scope);
     if let Err(reason) = scope.check() {
-        return Driven::Cut(reason);
+        return Driven::Aborted(reason);
     }
     // Most are done at the first poll; only the others need timers.
     let first = std::future::poll_fn(|cx| Poll::Ready(poll(&mut step, &waits, cx))).await;
@@ -96,11 +96,11 @@ pub(crate) async fn drive<T>(
         if now && flush.is_none() {
             (flush, holding) = (Some(early.clone().write()), true);
         }
-        let settle_at = scope.step_started_at() + runtime.settle;
+        let times_out_at = scope.step_started_at() + runtime.step_timeout;
         tokio::select! {
             biased;
-            reason = &mut lost => break Driven::Cut(reason),
-            () = &mut cutting => break Driven::Cut(LostReason::SteppedDown),
+            reason = &mut lost => break Driven::Aborted(reason),
+            () = &mut cutting => break Driven::Aborted(LostReason::SteppedDown),
             driven = std::future::poll_fn(|cx| poll_once(&mut step, &waits, &early, cx)),
                 if !holding && !now =>
             {
@@ -112,13 +112,13 @@ pub(crate) async fn drive<T>(
             flushed = flushing(&mut flush) => {
                 (flush, holding) = (None, false);
                 if let Err(reason) = flushed {
-                    break Driven::Cut(reason);
+                    break Driven::Aborted(reason);
                 }
             }
-            () = runtime.clock.sleep_until(settle_at.min(flush_at)) => {
+            () = runtime.clock.sleep_until(times_out_at.min(flush_at)) => {
                 let now = runtime.clock.now();
-                if now >= scope.step_started_at() + runtime.settle {
-                    break Driven::Cut(LostReason::Settled);
+                if now >= scope.step_started_at() + runtime.step_timeout {
+                    break Driven::Aborted(LostReason::Settled);
                 }
                 if now >= flush_at {
                     flush_at = now + FLUSH_AFTER;
@@ -132,11 +132,11 @@ pub(crate) async fn drive<T>(
     // The step is done, or is dropped: what is still to be committed does not block a thread.
     drop(watched);
     match (&driven, flush) {
-        (Driven::Cut(_), _) | (_, None) => driven,
+        (Driven::Aborted(_), _) | (_, None) => driven,
         // What an early commit is about to write comes before what the last one will.
         (_, Some(flush)) => match flush.await {
             Ok(()) => driven,
-            Err(reason) => Driven::Cut(reason),
+            Err(reason) => Driven::Aborted(reason),
         },
     }
 }
@@ -186,7 +186,7 @@ impl Scope {
                 Err(self.check().err().unwrap_or(LostReason::Superseded))
             }
             Err(error) => {
-                tracing::warn!(chat = %self.chat(), %error, "replies are not committed yet");
+                tracing::warn!(chat = %self.shown(), %error, "replies are not committed yet");
                 self.put_back(said);
                 Ok(())
             }

@@ -10,23 +10,30 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::bot::conversation::lent_turn::LentTurn;
-use crate::bot::delivery::send;
-use crate::bot::error::{ReplyError, RuntimeError};
+use crate::bot::delivery::record::OWN_KINDS;
+use crate::bot::delivery::{files, gate, send};
+use crate::bot::error::{BoxError, ReplyError, RuntimeError};
 use crate::bot::events::Event;
+use crate::bot::handle::BotHandle;
+use crate::bot::people::history::{PastMessage, Speaker};
 use crate::bot::runtime::services::{Phase, Services};
+use crate::bot::user_state::Rows;
 use crate::clock::BootInstant;
-use crate::content::{Content, Platform, fit};
+use crate::content::{Content, File, Platform, fit};
 use crate::coordinator::Turn;
 use crate::coordinator::error::LostReason;
-use crate::provider::{ContentBody, Provider, SendError, room};
-use crate::store::{Authority, CommitError, Expect, Op, Outgoing};
-use crate::types::{ChatKey, Fence, Message, Revision, TicketId, VALUE_BYTES_MAX};
+use crate::provider::{ContentBody, FileError, Gesture, Provider, SendError, room};
+use crate::store::{
+    Authority, CommitError, Consistency, Expect, Op, Outgoing, Row, RowKey, StoreError,
+};
+use crate::types::{ChatKey, Fence, Message, Revision, TicketId, VALUE_BYTES_MAX, hidden};
 
 /// Steps one turn goes through; more are a circle that never waits.
 pub(crate) const STEPS_MAX: u32 = 10_000;
@@ -74,6 +81,10 @@ struct Said {
     count: u64,
     steps: u32,
     step_started: BootInstant,
+    /// For the chat's history.
+    remembered: Vec<PastMessage>,
+    /// What is written with the turn's end.
+    writes: Vec<Op>,
 }
 
 impl Scope {
@@ -92,7 +103,9 @@ impl Scope {
         };
         let step_started = services.clock.now();
         let count = turn.said_before();
-        let said = Mutex::new(Said { pending: VecDeque::new(), count, steps: 0, step_started });
+        let (pending, remembered, writes) = (VecDeque::new(), Vec::new(), Vec::new());
+        let said = Said { pending, count, steps: 0, step_started, remembered, writes };
+        let said = Mutex::new(said);
         let (stored, told) = (Mutex::new(Stored::Known(None)), AtomicBool::new(false));
         let holding = AtomicBool::new(services.durable);
         Arc::new(Self { turn, message, origin, services, cause, stored, told, holding, said })
@@ -124,8 +137,8 @@ impl Scope {
         }
     }
 
-    pub(crate) fn settle(&self) -> Duration {
-        self.services.settle
+    pub(crate) fn step_timeout(&self) -> Duration {
+        self.services.step_timeout
     }
 
     pub(crate) fn now(&self) -> BootInstant {
@@ -134,9 +147,9 @@ impl Scope {
 
     /// Whether what runs here should have been cut a while ago; whoever cuts it goes first.
     pub(crate) fn is_overdue(&self) -> bool {
-        let settle = self.settle();
-        let grace = (settle / 10).clamp(Duration::from_millis(20), Duration::from_secs(1));
-        self.check().is_ok() && self.now() >= self.step_started_at() + settle + grace
+        let step_timeout = self.step_timeout();
+        let grace = (step_timeout / 10).clamp(Duration::from_millis(20), Duration::from_secs(1));
+        self.check().is_ok() && self.now() >= self.step_started_at() + step_timeout + grace
     }
 
     /// Takes the turn from a step that does not let go of its thread. Called from outside of the
@@ -151,7 +164,7 @@ impl Scope {
     pub(crate) fn tell_blocked(&self) {
         self.tell_lost(LostReason::Settled);
         let chat = self.chat().to_string();
-        let error = RuntimeError::Blocked { chat: chat.clone(), settle: self.settle() };
+        let error = RuntimeError::Blocked { chat: chat.clone(), settle: self.step_timeout() };
         self.services.events.error(Some(chat), error);
     }
 
@@ -172,6 +185,11 @@ impl Scope {
 
     pub(crate) fn chat(&self) -> &ChatKey {
         &self.message.chat
+    }
+
+    /// The chat as logs show it.
+    pub(crate) fn shown(&self) -> String {
+        hidden(&self.chat().to_string())
     }
 
     pub(crate) fn origin(&self) -> &str {
@@ -313,7 +331,7 @@ impl Scope {
 
     /// Returns when nothing more is to be sent under this turn.
     async fn over(&self) {
-        let until = self.now() + self.settle();
+        let until = self.now() + self.step_timeout();
         tokio::select! {
             biased;
             _ = self.turn.lost() => {}
@@ -339,21 +357,80 @@ impl Scope {
         !self.said.lock().pending.is_empty()
     }
 
+    /// Notes what was said, where the bot remembers that.
+    pub(crate) fn remember(&self, from: Speaker, text: &str) {
+        if self.services.people.history > 0 {
+            let message = PastMessage::new(from, text, self.services.store.now_ms());
+            self.said.lock().remembered.push(message);
+        }
+    }
+
+    /// Writes this with the commit that ends the turn.
+    pub(crate) fn write_at_end(&self, write: Op) {
+        self.said.lock().writes.push(write);
+    }
+
+    /// What is to be written then, taken out.
+    pub(crate) fn take_writes(&self) -> Vec<Op> {
+        std::mem::take(&mut self.said.lock().writes)
+    }
+
+    pub(crate) fn services(&self) -> &Arc<Services> {
+        &self.services
+    }
+
+    /// What was noted, taken out.
+    pub(crate) fn take_remembered(&self) -> Vec<PastMessage> {
+        std::mem::take(&mut self.said.lock().remembered)
+    }
+
+    /// Does something about the message without saying anything.
+    pub(crate) async fn gesture(&self, gesture: Gesture) -> Result<(), ReplyError> {
+        self.check().map_err(|reason| self.lost_reply(reason))?;
+        let provider = self.services.provider(&self.chat().channel);
+        // No platform knows what the bot told itself.
+        let Some((provider, _)) = provider.filter(|_| !self.message.kind.starts_with(OWN_KINDS))
+        else {
+            return Ok(());
+        };
+        let made = match self.services.check_lead(provider.id()) {
+            Ok(()) => provider.gesture(&self.message, &gesture).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = made {
+            // It is worth no second try, and no message of the user's.
+            tracing::debug!(chat = %self.chat(), ?gesture, %error, "a gesture is not shown");
+        }
+        Ok(())
+    }
+
     /// Says something under a stable id, in as many parts as its platform wants.
     pub(crate) async fn send(&self, id: String, content: Content) -> Result<(), ReplyError> {
         self.check().map_err(|reason| self.lost_reply(reason))?;
         let bytes = content.text.len();
-        if bytes > VALUE_BYTES_MAX / 2 {
-            return Err(ReplyError::TooLarge { bytes, max: VALUE_BYTES_MAX / 2 });
+        // What is more than text has it twice, for programs that read text alone.
+        let max = if content.is_plain() { VALUE_BYTES_MAX } else { VALUE_BYTES_MAX / 2 };
+        if bytes > max {
+            return Err(ReplyError::TooLarge { bytes, max });
         }
         let channel = &self.chat().channel;
         let Some((provider, platform)) = self.services.provider(channel) else {
             return Err(ReplyError::NoProvider { channel: channel.clone() });
         };
-        if platform.takes_as_it_is(&content) {
+        let answered_by = send::ask_under(platform, &content, &self.message);
+        if platform.takes_as_it_is(&content) && answered_by.is_none() {
+            self.remember(Speaker::Bot, &content.text);
             return self.send_part((provider, platform), id, content).await;
         }
-        for (n, part) in fit(&content, platform)?.into_iter().enumerate() {
+        self.remember(Speaker::Bot, &content.to_text());
+        let content = files::read(content).await?;
+        let mut parts = fit(&content, platform)?;
+        if let (Some(asked), Some(last)) = (answered_by, parts.last_mut()) {
+            last.awaits_reply = true;
+            last.quote = last.quote.take().or(asked);
+        }
+        for (n, mut part) in parts.into_iter().enumerate() {
+            files::keep(&*self.services.store, &mut part).await?;
             // The first has the id that the whole has where it is one part.
             let id = if n == 0 { id.clone() } else { format!("{id}.{n}") };
             self.send_part((provider, platform), id, part).await?;
@@ -410,6 +487,11 @@ impl Scope {
     /// Sends at once, waiting out rate limits and transport faults while the turn lasts.
     async fn send_now(&self, provider: &dyn Provider, reply: &Outgoing) -> Result<(), ReplyError> {
         for attempt in 0.. {
+            while let Err(shut) = gate::pass(&self.services, provider, self.chat()).await {
+                self.check().map_err(|reason| self.lost_reply(reason))?;
+                shut.or_refused()?;
+                self.services.clock.sleep_until(self.services.clock.now() + shut.wait).await;
+            }
             self.check().map_err(|reason| self.lost_reply(reason))?;
             // Until when the turn is held now: a wait before this attempt may have been longer than
             // that was at the first.
@@ -437,6 +519,21 @@ impl Scope {
 const ID_PART: &percent_encoding::AsciiSet =
     &percent_encoding::CONTROLS.add(b'/').add(b'%').add(b' ');
 
+#[async_trait]
+impl Rows for Scope {
+    async fn read_row(
+        &self,
+        row: &RowKey,
+        how: Consistency<'_>,
+    ) -> Result<Option<Row>, StoreError> {
+        self.services.store.read(row, how).await
+    }
+
+    async fn write_row(&self, write: Op) -> Result<(), CommitError> {
+        self.services.store.commit(self.authority(), vec![write]).await.map(drop)
+    }
+}
+
 /// What a conversation may ask: it knows no more of its turn than this.
 #[async_trait]
 impl LentTurn for Scope {
@@ -448,6 +545,10 @@ impl LentTurn for Scope {
         Self::message(self)
     }
 
+    fn origin(&self) -> &str {
+        Self::origin(self)
+    }
+
     fn chat(&self) -> &ChatKey {
         Self::chat(self)
     }
@@ -456,12 +557,12 @@ impl LentTurn for Scope {
         Self::now(self)
     }
 
-    fn settle(&self) -> Duration {
-        Self::settle(self)
+    fn step_timeout(&self) -> Duration {
+        Self::step_timeout(self)
     }
 
     fn knows_flow(&self, name: &str) -> bool {
-        self.services.flow_names.contains(name)
+        self.services.flows.contains_key(name)
     }
 
     fn step_started(&self) -> bool {
@@ -470,6 +571,27 @@ impl LentTurn for Scope {
 
     async fn sleep(&self, time: Duration) {
         self.services.clock.sleep_until(Self::now(self) + time).await;
+    }
+
+    async fn post(&self, id: String, chat: &ChatKey, content: Content) -> Result<(), BoxError> {
+        let handle = BotHandle { services: self.services.clone() };
+        Ok(handle.post_as(id, chat, content).await?)
+    }
+
+    async fn remind(&self, key: &str, what: Option<(SystemTime, Content)>) -> Result<(), BoxError> {
+        Ok(self.set_reminder(key, what).await?)
+    }
+
+    async fn hand_to_person(&self) -> Result<(), BoxError> {
+        Ok(self.give_to_person().await?)
+    }
+
+    async fn typing(&self) -> Result<(), ReplyError> {
+        self.gesture(Gesture::Typing).await
+    }
+
+    async fn load_file(&self, file: &File, bytes_max: u64) -> Result<Bytes, FileError> {
+        self.services.load_file(Self::chat(self), file, bytes_max).await
     }
 
     async fn send(&self, id: String, content: Content) -> Result<(), ReplyError> {

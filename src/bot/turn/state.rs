@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::scope::Scope;
 use crate::bot::conversation::checkpoint::Checkpoint;
+use crate::bot::conversation::trail::Trail;
 use crate::bot::error::RuntimeError;
 use crate::bot::runtime::Runtime;
 use crate::bot::runtime::live_chats::Live;
@@ -28,7 +29,8 @@ pub(crate) enum End {
 }
 
 /// What the message meets.
-pub(crate) enum Found {
+#[expect(clippy::large_enum_variant, reason = "there is one a turn, and it is moved once")]
+pub(crate) enum OpenConversation {
     /// No conversation.
     Nothing,
     /// One that waits in this memory.
@@ -45,9 +47,14 @@ pub(crate) struct TurnRun {
     pub(crate) scope: Arc<Scope>,
     /// Which attempt at this message, from 1.
     pub(crate) attempt: u32,
+    /// Its places among the turns that run; given back where it only waits.
+    pub(crate) places: Places,
 }
 
-impl Found {
+/// Permits of one turn.
+pub(crate) type Places = parking_lot::Mutex<Vec<tokio::sync::OwnedSemaphorePermit>>;
+
+impl OpenConversation {
     pub(crate) fn into_live(self) -> Option<Live> {
         match self {
             Self::Memory(live) => Some(live),
@@ -62,4 +69,13 @@ pub(crate) struct Fresh {
     pub(crate) id: String,
     /// Steps entered under that name before.
     pub(crate) visit: u32,
+    /// The way it came.
+    pub(crate) trail: Trail,
+}
+
+impl Fresh {
+    /// One that has come no way yet.
+    pub(crate) fn new(id: &str, visit: u32) -> Self {
+        Self { id: id.to_owned(), visit, trail: Trail::default() }
+    }
 }

@@ -19,6 +19,10 @@ pub(crate) enum Measurement {
     Leases(LeasesArgs),
     /// How soon a webhook is answered while handlers sleep
     Webhook(WebhookArgs),
+    /// What a turn and a message cost, and where the time of a commit goes
+    Turns(TurnsArgs),
+    /// Memory, backup, restore, restart and join of a group that has met many chats
+    Size(SizeArgs),
     /// One node of a measurement's group: `run`, with what is measured
     #[command(hide = true)]
     Member(Box<MemberArgs>),
@@ -101,6 +105,38 @@ pub(crate) struct WebhookArgs {
     /// How messages of a chat go to the nodes
     #[arg(long, value_enum, default_value = "affine")]
     pub(crate) load: Spread,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+/// `bench turns`. Where no part is named, all are measured.
+#[derive(Debug, Args)]
+pub(crate) struct TurnsArgs {
+    /// Turns taken beside a node, and the time line of a commit
+    #[arg(long)]
+    pub(crate) turns: bool,
+    /// Turns taken from outside: over one connection, and over the JSON API
+    #[arg(long)]
+    pub(crate) connection: bool,
+    /// Messages through a bot
+    #[arg(long)]
+    pub(crate) messages: bool,
+    /// For how long each figure is measured
+    #[arg(long, default_value_t = 8, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=50))]
+    pub(crate) seconds: u32,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+/// `bench size`.
+#[derive(Debug, Args)]
+pub(crate) struct SizeArgs {
+    /// How many chats; four nodes hold them in this machine's memory
+    #[arg(long, default_value_t = 100_000, value_name = "N")]
+    pub(crate) chats: u32,
+    /// For how long each rate and latency is measured
+    #[arg(long, default_value_t = 10, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3_600))]
+    pub(crate) seconds: u32,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }

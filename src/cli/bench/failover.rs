@@ -22,12 +22,13 @@
 //! nothing is done to anybody: some of the gap is what the disk does by itself.
 
 use std::collections::BTreeMap;
+use std::io::IsTerminal;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
 use super::args::FailoverArgs;
 use super::group::{Group, Setup, View};
-use super::load::{Load, Plan};
+use super::load::{Load, LoadOptions};
 use super::mode::{Blow, Mode};
 use super::net::Network;
 use super::phases;
@@ -70,14 +71,15 @@ pub(crate) async fn run(program: &Path, args: &FailoverArgs) -> Result<Report, F
     let setup = Setup { program, nodes, lease, watched_by, polls, handlers_sleep: None };
     let group = Group::start(&setup, &sink, network).await?;
     let doors = group.doors().clone().impatient(ATTEMPT);
-    let load = Load::start(&doors, &sink, Plan { spread, rate, chats: LOAD_CHATS });
+    let load = Load::start(&doors, &sink, LoadOptions { spread, rate, chats: LOAD_CHATS });
     let view = group.well().await?;
     let mut bench = Bench { group, sink, view, mode, samples: Samples::new(), said: 0 };
     for run in 0..runs {
         bench.once(blows[run % blows.len()], run).await?;
-        eprint!("\r{} of {runs}", run + 1);
+        if std::io::stderr().is_terminal() {
+            eprint!("\r{} of {runs}{}", run + 1, if run + 1 == runs { "\n" } else { "" });
+        }
     }
-    eprintln!();
     let answers = load.stop().await?;
     bench.sink.drained(PATIENCE).await;
     let command = format!(

@@ -18,6 +18,7 @@ use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::config::HostPort;
 use crate::raft::{Role, Secret, Status};
+use crate::tls::{Mode, Tls};
 use crate::types::ProcessToken;
 
 /// How long the group may take for any one change.
@@ -66,6 +67,7 @@ pub(crate) struct Group {
     members: Vec<Member>,
     doors: Doors,
     secret: Secret,
+    tls: Tls,
     // Dropped after the processes that are in it.
     network: Network,
 }
@@ -107,6 +109,9 @@ impl Group {
         let root = std::env::temp_dir().join(format!("botmesh-bench-{}", ProcessToken::random()));
         fs::create_dir_all(&root).map_err(|error| other("cannot make a directory", error))?;
         let secret = Secret::random();
+        // The nodes go by their own setting, which BOTMESH_TLS may say.
+        let tls = Tls::of_secrets(Mode::Prefer, &[secret.reveal()], &[]);
+        let tls = tls.map_err(|error| other("no certificates", error))?;
         fs::write(root.join("secret"), secret.reveal())
             .map_err(|error| other("the secret", error))?;
         let clusters: Vec<_> = (0..setup.nodes).map(|node| network.listener(node, 101)).collect();
@@ -115,11 +120,12 @@ impl Group {
         let program = setup.program.to_owned();
         let (watched_by, polls) = (setup.watched_by, setup.polls);
         let members = Vec::new();
-        let mut group = Self { root, program, watched_by, polls, members, doors, secret, network };
+        let mut group =
+            Self { root, program, watched_by, polls, members, doors, secret, tls, network };
         for node in 0..setup.nodes {
             let arguments = group.arguments(setup, sink, node, &clusters, &publics[node]);
             let (dir, cluster) = (group.root.join(name(node)), clusters[node].clone());
-            let client = Client::with_secret(cluster.clone(), group.secret.clone())?;
+            let client = Client::with(cluster.clone(), group.secret.clone(), group.tls.clone());
             let (supervisor, former) = (None, Vec::new());
             let member = Member { arguments, dir, cluster, client, supervisor, former };
             group.members.push(member);
@@ -180,6 +186,11 @@ impl Group {
 
     pub(crate) fn secret(&self) -> &Secret {
         &self.secret
+    }
+
+    /// How its cluster listeners are spoken to.
+    pub(crate) fn tls(&self) -> &Tls {
+        &self.tls
     }
 
     /// What these nodes have logged.
@@ -266,7 +277,7 @@ impl Group {
     }
 
     async fn view(&self, node: usize) -> Option<View> {
-        // A standby of an exclusive transport is not ready, and serves all the same.
+        // With a polled transport, its lead says more: see below.
         if !self.polls && !self.members[node].client.is_ready().await {
             return None;
         }
@@ -303,7 +314,7 @@ impl Group {
     /// Strikes nodes at one instant.
     pub(crate) fn strike(&self, nodes: &[usize], how: Strike) -> Result<(), Failure> {
         match how {
-            Strike::Cut(cut) => self.network.cut(nodes, self.len(), cut),
+            Strike::Partition(how) => self.network.partition(nodes, self.len(), how),
             Strike::Signal(signal) => {
                 let pids: Vec<Pid> =
                     nodes.iter().map(|node| self.members[*node].pid()).collect::<Result<_, _>>()?;
@@ -336,7 +347,7 @@ impl Group {
     /// Undoes what was done to these nodes, and waits until the group is whole.
     pub(crate) async fn revive(&mut self, nodes: &[usize], how: Strike) -> Result<View, Failure> {
         match how {
-            Strike::Cut(_) => self.network.heal()?,
+            Strike::Partition(_) => self.network.heal()?,
             Strike::Signal(_) => {
                 for &node in nodes {
                     self.revive_one(node).await?;

@@ -21,6 +21,7 @@ use super::net::{Net, Network};
 use super::report::{Checks, Report};
 use super::sink::Sink;
 use crate::cli::failure::Failure;
+use crate::tls::client::{Client, Options, requests};
 
 /// How long one call may take at one node.
 const ANSWER: Duration = Duration::from_secs(5);
@@ -40,7 +41,7 @@ pub(crate) async fn run(program: &Path, args: &LeasesArgs) -> Result<Report, Fai
     let setup = Setup { program, nodes: 3, lease, watched_by, polls, handlers_sleep: None };
     let group = Group::start(&setup, &sink, network).await?;
     let bots = group.well().await?.sessions;
-    let api = Api::new(&group)?;
+    let api = Api::new(&group);
     let mut holders = Vec::new();
     for node in 0..group.len() {
         holders.push(Holder::open(&api, node, lease, turns).await?);
@@ -111,20 +112,17 @@ async fn watch_bots(group: &Group, bots: BTreeSet<u64>, until: Instant) -> u64 {
 /// The coordination API of all nodes.
 #[derive(Clone)]
 struct Api {
-    http: reqwest::Client,
+    http: Client,
     bases: Vec<String>,
     secret: String,
 }
 
 impl Api {
-    fn new(group: &Group) -> Result<Self, Failure> {
-        let no_redirect = reqwest::redirect::Policy::none();
-        let http = reqwest::Client::builder().no_proxy().redirect(no_redirect).build();
-        let http =
-            http.map_err(|error| Failure::Other(format!("cannot make an HTTP client: {error}")))?;
+    fn new(group: &Group) -> Self {
+        let http = Client::new(group.tls().clone(), Options::new(ANSWER));
         let clusters = group.clusters();
         let bases = clusters.iter().map(|cluster| format!("http://{cluster}/v1/bench")).collect();
-        Ok(Self { http, bases, secret: group.secret().reveal().to_owned() })
+        Self { http, bases, secret: group.secret().reveal().to_owned() }
     }
 
     /// Asks a node, then the next ones, until one answers definitely or the time is over.
@@ -137,7 +135,7 @@ impl Api {
         let until = Instant::now() + within;
         for next in 0.. {
             let base = &self.bases[(first + next) % self.bases.len()];
-            let mut request = self.http.request(method.clone(), format!("{base}/{path}"));
+            let mut request = requests().request(method.clone(), format!("{base}/{path}"));
             request = request.bearer_auth(&self.secret).timeout(ANSWER);
             if let Some(body) = &body {
                 request = request.json(body);
@@ -145,7 +143,7 @@ impl Api {
             if !key.is_empty() {
                 request = request.header("idempotency-key", key);
             }
-            if let Ok(answer) = request.send().await {
+            if let Ok(answer) = self.http.send(request).await {
                 let status = answer.status();
                 if !status.is_server_error() && status != StatusCode::TOO_MANY_REQUESTS {
                     return Some((status, answer.json().await.unwrap_or_default()));

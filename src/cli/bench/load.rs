@@ -94,7 +94,7 @@ impl Doors {
 
 /// What is posted.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct LoadOptions {
     pub(crate) spread: Spread,
     /// Messages a second, of all chats together.
     pub(crate) rate: u32,
@@ -108,7 +108,7 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    pub(crate) fn start(doors: &Doors, sink: &Sink, plan: Plan) -> Self {
+    pub(crate) fn start(doors: &Doors, sink: &Sink, plan: LoadOptions) -> Self {
         let (stop, mut users) = (watch::Sender::new(false), JoinSet::new());
         let chats = if plan.spread == Spread::None { 0 } else { plan.chats };
         for chat in 0..chats {
@@ -134,12 +134,12 @@ struct User {
     doors: Doors,
     sink: Sink,
     chat: u32,
-    plan: Plan,
+    plan: LoadOptions,
 }
 
 impl User {
     async fn talk(self, mut stop: watch::Receiver<bool>) -> Result<Vec<f64>, Failure> {
-        let Plan { rate, chats, spread } = self.plan;
+        let LoadOptions { rate, chats, spread } = self.plan;
         let apart = Duration::from_secs(1) / rate;
         let first = tokio::time::Instant::now() + apart * self.chat;
         let mut due = interval_at(first, apart * chats);

@@ -1,6 +1,6 @@
-//! `botmesh bench`: measurements people can repeat (guarantees L6, N7).
+//! `botmesh bench`: figures people can repeat (guarantees L6, N7).
 //!
-//! `benches/failover.rs` calls the same code. Figures of one machine say little about another, and a
+//! `cargo bench` calls the same code. Figures of one machine say little about another, and a
 //! debug build says little about a release: the report names the machine and the command.
 //!
 //! | verb | measures |
@@ -8,9 +8,12 @@
 //! | `failover` | from a death, a freeze, a cut or a stop to the next act |
 //! | `leases` | whether a lease ends that is renewed |
 //! | `webhook` | how soon a message is taken while handlers sleep |
+//! | `turns` | throughput, latency, and where the time of a commit goes |
+//! | `size` | what many chats cost in memory, and in the time of backups, restarts and joins |
 //! | `member` | nothing: it is what the groups of the others are made of |
 
 pub(crate) mod args;
+pub(crate) mod embedded;
 pub(crate) mod failover;
 pub(crate) mod group;
 pub(crate) mod leases;
@@ -30,7 +33,7 @@ use std::path::PathBuf;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::failure::Failure;
-use super::output::call;
+use super::output::{call, say};
 use crate::config::Settings;
 use args::{Measurement, OutputArgs};
 use report::Report;
@@ -40,18 +43,27 @@ pub(crate) fn bench(settings: &Settings, what: &Measurement) -> Result<(), Failu
     match what {
         Measurement::Member(args) => member::run(settings, args),
         Measurement::Failover(args) => {
-            let program = program()?;
-            measure(failover::run(&program, args), &args.output)
+            call(measure(failover::run(&program()?, args), &args.output))
         }
-        Measurement::Leases(args) => {
-            let program = program()?;
-            measure(leases::run(&program, args), &args.output)
+        Measurement::Leases(args) => call(measure(leases::run(&program()?, args), &args.output)),
+        Measurement::Webhook(args) => call(measure(webhook::run(&program()?, args), &args.output)),
+        Measurement::Turns(args) => {
+            as_a_node(embedded::turns::run(&program()?, settings.tls, args), &args.output)
         }
-        Measurement::Webhook(args) => {
-            let program = program()?;
-            measure(webhook::run(&program, args), &args.output)
+        Measurement::Size(args) => {
+            as_a_node(embedded::size::run(&program()?, settings.tls, args), &args.output)
         }
     }
+}
+
+/// Measures with a node in this process, on the runtime that `run` has.
+fn as_a_node(
+    measuring: impl Future<Output = Result<Report, embedded::Fault>>,
+    output: &OutputArgs,
+) -> Result<(), Failure> {
+    let measuring = async { measuring.await.map_err(|fault| Failure::Other(fault.to_string())) };
+    say(super::run::runtime()?.block_on(measure(measuring, output))?.trim_end());
+    Ok(())
 }
 
 fn program() -> Result<PathBuf, Failure> {
@@ -59,27 +71,25 @@ fn program() -> Result<PathBuf, Failure> {
         .map_err(|error| Failure::Other(format!("cannot find this program's file: {error}")))
 }
 
-/// Measures, prints the table and writes the documents.
-fn measure(
+/// Measures and writes the documents; the table.
+async fn measure(
     measuring: impl Future<Output = Result<Report, Failure>>,
     output: &OutputArgs,
-) -> Result<(), Failure> {
-    call(async move {
-        // Whoever interrupts it finds no process, no file and no namespace left.
-        let report = tokio::select! {
-            report = measuring => report?,
-            stopped = interrupted() => return Err(stopped),
-        };
-        for (path, text) in [(&output.json, report.json()), (&output.plot, report.svg())] {
-            let Some(path) = path else { continue };
-            std::fs::write(path, text)
-                .map_err(|error| Failure::Other(format!("{}: {error}", path.display())))?;
-        }
-        match report.fault() {
-            None => Ok(report.table()),
-            Some(fault) => Err(Failure::Other(format!("{}{fault}", report.table()))),
-        }
-    })
+) -> Result<String, Failure> {
+    // Whoever interrupts it finds no process, no file and no namespace left.
+    let report = tokio::select! {
+        report = measuring => report?,
+        stopped = interrupted() => return Err(stopped),
+    };
+    for (path, text) in [(&output.json, report.json()), (&output.plot, report.svg())] {
+        let Some(path) = path else { continue };
+        std::fs::write(path, text)
+            .map_err(|error| Failure::Other(format!("{}: {error}", path.display())))?;
+    }
+    match report.fault() {
+        None => Ok(report.table()),
+        Some(fault) => Err(Failure::Other(format!("{}{fault}", report.table()))),
+    }
 }
 
 async fn interrupted() -> Failure {

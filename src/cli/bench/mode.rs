@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::net::{Cut, Net};
+use super::net::{Net, Partition};
 use crate::cli::failure::Failure;
 
 /// Whom to strike.
@@ -127,11 +127,11 @@ impl Mode {
     /// Where the nodes have to be, or may be.
     pub(crate) fn net(self, asked: Option<Net>) -> Result<Net, Failure> {
         match (self.blow(), asked) {
-            (Strike::Cut(_), Some(Net::Loopback)) => Err(Failure::Usage(format!(
+            (Strike::Partition(_), Some(Net::Loopback)) => Err(Failure::Usage(format!(
                 "--mode {}: no packets are dropped on loopback; leave --net out",
                 self.name()
             ))),
-            (Strike::Cut(_), _) => Ok(Net::Namespaces),
+            (Strike::Partition(_), _) => Ok(Net::Namespaces),
             (Strike::Signal(_), asked) => Ok(asked.unwrap_or(Net::Loopback)),
         }
     }
@@ -150,8 +150,8 @@ impl Mode {
             Self::Supervised | Self::Unsupervised => Strike::Signal(Signal::KILL),
             Self::Freeze => Strike::Signal(Signal::STOP),
             Self::Graceful => Strike::Signal(Signal::TERM),
-            Self::OneWayCut => Strike::Cut(Cut::ToTheOthers),
-            Self::VanishedHost => Strike::Cut(Cut::Whole),
+            Self::OneWayCut => Strike::Partition(Partition::ToTheOthers),
+            Self::VanishedHost => Strike::Partition(Partition::Whole),
         }
     }
 }
@@ -162,5 +162,5 @@ pub(crate) enum Strike {
     /// Its process gets a signal, of which it ends.
     Signal(Signal),
     /// Its packets are dropped until the network is healed; its process goes on.
-    Cut(Cut),
+    Partition(Partition),
 }

@@ -43,7 +43,7 @@ impl Net {
 
 /// Which packets of a node are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cut {
+pub(crate) enum Partition {
     /// Those to the other nodes.
     ToTheOthers,
     /// All that it sends, and all that is sent to it.
@@ -96,10 +96,15 @@ impl Network {
     }
 
     /// Drops packets of these nodes from now on.
-    pub(crate) fn cut(&self, nodes: &[usize], of: usize, how: Cut) -> Result<(), Failure> {
+    pub(crate) fn partition(
+        &self,
+        nodes: &[usize],
+        of: usize,
+        how: Partition,
+    ) -> Result<(), Failure> {
         match self {
             Self::Loopback => Err(Failure::Other("loopback cannot be cut".to_owned())),
-            Self::Namespaces(spaces) => spaces.cut(nodes, of, how),
+            Self::Namespaces(spaces) => spaces.partition(nodes, of, how),
         }
     }
 
@@ -220,19 +225,19 @@ impl Namespaces {
         done(Command::new("ip").args(["netns", "exec", &router, "sh", "-c", forward]), "")
     }
 
-    fn cut(&self, nodes: &[usize], of: usize, how: Cut) -> Result<(), Failure> {
+    fn partition(&self, nodes: &[usize], of: usize, how: Partition) -> Result<(), Failure> {
         let mut rules = String::new();
         for &node in nodes {
             let host = self.address(host_of(node));
             match how {
-                Cut::Whole => {
+                Partition::Whole => {
                     let _ = write!(
                         rules,
                         "rule add pref {RULE} from {host} blackhole\n\
                          rule add pref {RULE} to {host} blackhole\n"
                     );
                 }
-                Cut::ToTheOthers => {
+                Partition::ToTheOthers => {
                     for other in (0..of).filter(|other| *other != node) {
                         let other = self.address(host_of(other));
                         let _ = writeln!(

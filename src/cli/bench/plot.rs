@@ -5,7 +5,7 @@
 
 use std::fmt::Write;
 
-use super::report::Figure;
+use super::report::Measurement;
 
 const WIDTH: f64 = 900.0;
 const LEFT: f64 = 250.0;
@@ -14,8 +14,8 @@ const TOP: f64 = 60.0;
 const STRIP: f64 = 46.0;
 
 /// The document. Figures that are no times are left out.
-pub(crate) fn svg(title: &str, figures: &[Figure]) -> String {
-    let shown: Vec<&Figure> = figures.iter().filter(|figure| figure.unit == "ms").collect();
+pub(crate) fn svg(title: &str, figures: &[Measurement]) -> String {
+    let shown: Vec<&Measurement> = figures.iter().filter(|figure| figure.unit == "ms").collect();
     let all = || shown.iter().flat_map(|figure| figure.sorted.iter().copied());
     let low = all().fold(f64::INFINITY, f64::min).clamp(0.1, 1e6).log10().floor();
     let high = all().fold(1.0, f64::max).log10().ceil().max(low + 1.0);
@@ -81,8 +81,8 @@ fn escaped(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn figure(name: &str, unit: &'static str, sorted: Vec<f64>) -> Figure {
-        Figure { name: name.to_owned(), unit, sorted }
+    fn figure(name: &str, unit: &'static str, sorted: Vec<f64>) -> Measurement {
+        Measurement { name: name.to_owned(), unit, sorted }
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub(crate) struct Checks {
 
 /// One figure: all its samples.
 #[derive(Clone, Debug)]
-pub(crate) struct Figure {
+pub(crate) struct Measurement {
     pub(crate) name: String,
     pub(crate) unit: &'static str,
     pub(crate) sorted: Vec<f64>,
@@ -28,7 +28,7 @@ pub(crate) struct Figure {
 pub(crate) struct Report {
     command: String,
     runs: usize,
-    figures: Vec<Figure>,
+    figures: Vec<Measurement>,
     checks: Checks,
     /// What else went wrong, in words.
     failed: Option<String>,
@@ -49,12 +49,14 @@ impl Report {
     ) {
         samples.sort_by(f64::total_cmp);
         if !samples.is_empty() {
-            self.figures.push(Figure { name: name.into(), unit, sorted: samples });
+            self.figures.push(Measurement { name: name.into(), unit, sorted: samples });
         }
     }
 
     pub(crate) fn checked(&mut self, checks: Checks) {
-        self.checks = checks;
+        self.checks.lost += checks.lost;
+        self.checks.doubled += checks.doubled;
+        self.checks.out_of_order += checks.out_of_order;
     }
 
     /// What no count tells.
@@ -73,15 +75,19 @@ impl Report {
     pub(crate) fn table(&self) -> String {
         let head = ["figure", "n", "p50", "p95", "p99", "max", "unit"].map(str::to_owned);
         let rows = self.figures.iter().map(|figure| {
-            let at = |part| format!("{:.1}", figure.at(part));
+            let at = |part| match figure.at(part) {
+                small if small < 10.0 => format!("{small:.2}"),
+                large => format!("{large:.1}"),
+            };
             let (name, unit) = (figure.name.clone(), figure.unit.to_owned());
             let count = figure.sorted.len().to_string();
             [name, count, at(0.50), at(0.95), at(0.99), at(1.0), unit]
         });
+        let width = self.figures.iter().map(|figure| figure.name.len()).fold(36, usize::max);
         let mut text = String::new();
         for [name, count, p50, p95, p99, max, unit] in std::iter::once(head).chain(rows) {
             let row =
-                format!("{name:<36} {count:>5} {p50:>8} {p95:>8} {p99:>8} {max:>8}  {unit}\n");
+                format!("{name:<width$} {count:>6} {p50:>8} {p95:>8} {p99:>8} {max:>8}  {unit}\n");
             text.push_str(&row);
         }
         let Checks { lost, doubled, out_of_order } = self.checks;
@@ -118,7 +124,7 @@ impl Report {
     }
 }
 
-impl Figure {
+impl Measurement {
     /// Nearest rank.
     pub(crate) fn at(&self, part: f64) -> f64 {
         let last = self.sorted.len() - 1;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use super::args::WebhookArgs;
 use super::group::{Group, Setup};
-use super::load::{Load, Plan, Spread};
+use super::load::{Load, LoadOptions, Spread};
 use super::net::{Net, Network};
 use super::report::Report;
 use super::sink::Sink;
@@ -36,7 +36,7 @@ pub(crate) async fn run(program: &Path, args: &WebhookArgs) -> Result<Report, Fa
     // A chat's next message comes when its last handler has slept long enough.
     let chats = (f64::from(rate) * 2.0 * sleep.as_secs_f64().max(0.5)).ceil() as u32;
     let began = Instant::now();
-    let load = Load::start(group.doors(), &sink, Plan { spread, rate, chats });
+    let load = Load::start(group.doors(), &sink, LoadOptions { spread, rate, chats });
     tokio::time::sleep(Duration::from_secs(seconds.into())).await;
     let answers = load.stop().await?;
     let took = began.elapsed().as_secs_f64();

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::{
     Fault, LEASE, Node, SECOND, Scene, chat, gate, is_commit, is_renewal, open, pass, prefix,
-    scene, settle, turn,
+    run_until_idle, scene, turn,
 };
 use crate::clock::{BootInstant, Clock, ManualClock};
 use crate::coordinator::driver::margin;
@@ -76,7 +76,7 @@ async fn a3_an_expired_coordinator_comes_back_as_a_new_incarnation() {
     let old = held.incarnation();
     let expire = Command::ExpireSession { session: old, seq: 0 };
     assert_eq!(hub.execute(expire, BootInstant::never()).await, Ok(Reply::Done));
-    settle().await;
+    run_until_idle().await;
     assert_eq!(held.check(), Err(LostReason::Expired));
     let new = replica.incarnation().expect("it opened another session by itself");
     assert!(new > old, "{new} after {old}");
@@ -182,7 +182,7 @@ async fn e3_an_answer_after_giving_up_changes_nothing() {
     clock.advance(Duration::from_secs(2));
     late.send_replace(true);
     a.heal();
-    settle().await;
+    run_until_idle().await;
     assert_eq!(held.check(), Err(LostReason::Expired));
     assert_eq!(held.valid_until(), until, "it was not extended");
     let closes = |command: &Command| matches!(command, Command::GiveUpSession { .. });
@@ -193,19 +193,19 @@ async fn e3_an_answer_after_giving_up_changes_nothing() {
     assert_eq!(held.check(), Err(LostReason::Expired), "and it stays lost");
 }
 
-/// Rule 8: the check that finds a tenure past its end makes that final, against any later renewal.
+/// Rule 8: the check that finds a lease past its end makes that final, against any later renewal.
 #[tokio::test]
 async fn e3_who_sees_the_end_first_decides() {
     let clock = ManualClock::new();
     let until = clock.now() + SECOND;
-    let (tenure, _returned) =
+    let (lease, _returned) =
         crate::coordinator::lease::Lease::new(Incarnation(1), Arc::new(clock.clone()), until);
-    assert_eq!(tenure.extend(until + SECOND), Ok(()));
+    assert_eq!(lease.extend(until + SECOND), Ok(()));
     clock.advance(SECOND + SECOND);
-    assert_eq!(tenure.check(), Err(LostReason::Expired));
-    assert_eq!(tenure.extend(clock.now() + LEASE), Err(LostReason::Expired));
-    assert_eq!(tenure.check(), Err(LostReason::Expired));
-    assert_eq!(tenure.end(LostReason::SteppedDown), LostReason::Expired, "the first reason stays");
+    assert_eq!(lease.check(), Err(LostReason::Expired));
+    assert_eq!(lease.extend(clock.now() + LEASE), Err(LostReason::Expired));
+    assert_eq!(lease.check(), Err(LostReason::Expired));
+    assert_eq!(lease.end(LostReason::SteppedDown), LostReason::Expired, "the first reason stays");
 }
 
 /// Rule 6: the apply that ends a session also passes on what it held.
@@ -385,14 +385,14 @@ async fn a3_a_replica_does_not_take_itself_for_another() {
         async move { replica.open().await }
     });
     // Each attempt waits 600 ms for its answer, and the next comes 200 ms later.
-    settle().await;
+    run_until_idle().await;
     pass(&clock, Duration::from_millis(1_650)).await;
     opening.await.unwrap().unwrap();
     let mine = replica.incarnation().unwrap();
     let others = || look(&hub, |machine| machine.namesakes(mine));
     assert!(others().iter().any(|(other, _)| *other < mine), "one of its own still lives");
     late.send_replace(true);
-    settle().await;
+    run_until_idle().await;
     assert!(others().iter().any(|(other, _)| *other > mine), "one of its own came late");
     pass(&clock, lease).await;
     assert_eq!(told_of(&mut events), []);
@@ -476,7 +476,7 @@ async fn case_c21_a_blocked_start_says_why() {
         let replica = replica.clone();
         async move { replica.open().await }
     });
-    settle().await;
+    run_until_idle().await;
     let asking = tokio::spawn({
         let replica = replica.clone();
         async move { replica.take_ticket(&chat("c")).await.map(drop) }

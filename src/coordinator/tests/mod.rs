@@ -45,7 +45,7 @@ pub(crate) fn message(key: &ChatKey, id: &str) -> Admit {
 }
 
 /// Lets every task that can run do so.
-pub(crate) async fn settle() {
+pub(crate) async fn run_until_idle() {
     for _ in 0..50 {
         tokio::task::yield_now().await;
     }
@@ -59,7 +59,7 @@ pub(crate) async fn pass(clock: &ManualClock, time: Duration) {
     while !left.is_zero() {
         let by = left.min(step);
         clock.advance(by);
-        settle().await;
+        run_until_idle().await;
         left -= by;
     }
 }

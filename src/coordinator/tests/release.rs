@@ -2,7 +2,7 @@
 
 use super::{
     Fault, LEASE, SECOND, Scene, chat, gate, is_commit, is_take, message, open, pass, prefix,
-    scene, settle, turn,
+    run_until_idle, scene, turn,
 };
 use crate::coordinator::JournaledTurn;
 use crate::coordinator::error::{CoordinationError, LostReason};
@@ -79,7 +79,7 @@ async fn e4_a_ticket_whose_answer_was_lost_holds_nobody_up() {
         let first = first.clone();
         async move { first.take_ticket(&chat("c")).await.map(drop) }
     });
-    settle().await;
+    run_until_idle().await;
     let mut next = second.take_ticket(&chat("c")).await.unwrap();
     // As long as its answer may come, the ticket is kept.
     let none = second.wait_turn(&mut next, clock.now()).await;
@@ -103,12 +103,12 @@ async fn e4_a_ticket_whose_caller_went_away_is_given_back() {
             let first = first.clone();
             async move { first.take_ticket(&chat("c")).await.map(drop) }
         });
-        settle().await;
+        run_until_idle().await;
         asking.abort();
-        settle().await;
+        run_until_idle().await;
         let (Fault::HoldAnswer(gate) | Fault::Hold(gate)) = late else { unreachable!() };
         gate.send_replace(true);
-        settle().await;
+        run_until_idle().await;
         assert_eq!(a.look(|machine| machine.turn_counts()), (0, 0));
         turn(&second, &chat("c")).await.check().unwrap();
     }
@@ -136,7 +136,7 @@ async fn b8_an_unknown_commit_that_releases_ends_the_turn_here() {
         assert!(!answer.unwrap_err().is_retryable(), "it may have been done");
         assert_eq!(held.check(), Err(LostReason::SteppedDown));
         drop(held);
-        settle().await;
+        run_until_idle().await;
         second.wait_turn(&mut next, clock.now()).await.unwrap().check().unwrap();
     }
 }
@@ -157,6 +157,6 @@ async fn b8_a_commit_that_was_not_made_may_be_made_again() {
     assert_eq!(held.check(), Err(LostReason::SteppedDown));
     a.forget_asked();
     drop(held);
-    settle().await;
+    run_until_idle().await;
     assert_eq!(a.asked(|_| true).len(), 0, "what the commit released is not released again");
 }

@@ -6,12 +6,12 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use super::{
-    Applies, LEASE, SECOND, Scene, chat, is_renewal, message, open, pass, prefix, scene, settle,
-    turn,
+    Applies, LEASE, SECOND, Scene, chat, is_renewal, message, open, pass, prefix, run_until_idle,
+    scene, turn,
 };
 use crate::clock::BootInstant;
 use crate::coordinator::error::LostReason;
-use crate::coordinator::worker_liveness::Pulse;
+use crate::coordinator::worker_liveness::WorkerLiveness;
 use crate::group::look;
 use crate::machine::{Command, Reply};
 
@@ -33,7 +33,7 @@ async fn e3_what_stands_behind_a_loss_goes_no_further_after_a_suspend() {
             () = waits.notified() => Ok(()),
         }
     });
-    settle().await;
+    run_until_idle().await;
     answer.notify_one();
     clock.advance(LEASE);
     assert_eq!(work.await.unwrap(), Err(LostReason::Expired));
@@ -48,7 +48,7 @@ async fn e3_the_deadline_of_a_session_is_never_that_of_the_next() {
     assert_eq!(replica.valid_until(old), Some(clock.now() + Duration::from_millis(13_500)));
     clock.advance(LEASE);
     assert_eq!(replica.valid_until(old), None, "before anybody has noticed");
-    settle().await;
+    run_until_idle().await;
     let new = replica.incarnation().expect("it has another");
     assert_eq!(replica.valid_until(old), None);
     assert_eq!(replica.valid_until(new), Some(clock.now() + Duration::from_millis(13_500)));
@@ -64,7 +64,7 @@ async fn b2_whoever_is_at_work_under_the_old_key_hears_that_its_turn_is_lost() {
     let direct = turn(&other, &chat("old").participant("ann")).await;
     // Granted, and not taken by anybody yet.
     holder.admit(vec![message(&chat("old").participant("bob"), "2")]).await.unwrap();
-    settle().await;
+    run_until_idle().await;
     let rekey = Command::Rekey {
         prefix: prefix(),
         from: chat("old").to_string(),
@@ -98,10 +98,10 @@ async fn b2_a_turn_taken_back_unseen_is_lost_with_the_next_look_at_the_state() {
         keep_new: false,
     };
     assert_eq!(hub.execute(rekey, BootInstant::never()).await, Ok(Reply::Done));
-    settle().await;
+    run_until_idle().await;
     assert_eq!(held.check(), Ok(()));
     a.wakeups.raise_all();
-    settle().await;
+    run_until_idle().await;
     assert_eq!(held.check(), Err(LostReason::Superseded));
     assert_eq!(stays.check(), Ok(()));
 }
@@ -111,7 +111,7 @@ async fn b2_a_turn_taken_back_unseen_is_lost_with_the_next_look_at_the_state() {
 async fn e3_a_session_whose_turns_nobody_takes_any_more_is_not_renewed() {
     let Scene { clock, hub, a, .. } = scene();
     let replica = open(&a, "a").await;
-    let pulse = Pulse::default();
+    let pulse = WorkerLiveness::default();
     replica.renew_by(pulse.clone());
     let takes = || {
         let pulse = pulse.clone();

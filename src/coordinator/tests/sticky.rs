@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{
-    Applies, Fault, LEASE, Node, SECOND, Scene, chat, gate, is_commit, is_take, open, pass, scene,
-    settle, turn,
+    Applies, Fault, LEASE, Node, SECOND, Scene, chat, gate, is_commit, is_take, open, pass,
+    run_until_idle, scene, turn,
 };
 use crate::clock::BootInstant;
 use crate::coordinator::error::{CoordinationError, LostReason};
@@ -30,7 +30,7 @@ async fn wait(coordinator: &GroupCoordinator, ticket: &mut Ticket) -> Turn {
 
 /// The turn a ticket has by now, if it has it.
 async fn now(coordinator: &GroupCoordinator, ticket: &mut Ticket) -> Option<Turn> {
-    settle().await;
+    run_until_idle().await;
     coordinator.wait_turn(ticket, coordinator.clock().now()).await.ok()
 }
 
@@ -56,7 +56,7 @@ async fn b10_the_next_message_costs_no_commit() {
         assert_eq!(next.previous_holder(), replica.incarnation(), "memory is fresh (C2)");
         next.keep(nth + 2);
     }
-    settle().await;
+    run_until_idle().await;
     assert!(a.asked(|_| true).is_empty(), "nothing was asked of the group");
     assert_eq!(a.look(|machine| machine.turn_counts()), (1, 0), "it is held");
 }
@@ -70,7 +70,7 @@ async fn b10_a_call_back_waits_for_what_was_taken_and_for_nothing_later() {
     let fence = at_work.fence();
     let mut taken = holder.take_ticket(&chat("c")).await.unwrap();
     let mut called = other.take_ticket(&chat("c")).await.unwrap();
-    settle().await;
+    run_until_idle().await;
     a.forget_asked();
     let mut later = holder.take_ticket(&chat("c")).await.unwrap();
     assert_eq!(a.asked(is_take).len(), 1, "somebody waits: it takes a ticket at once");
@@ -144,7 +144,7 @@ async fn b10_what_waited_for_a_turn_that_was_cut_keeps_its_order() {
     a.faults(move |command| is_take(command).then(|| once.take()).flatten());
     cut.revoke(LostReason::Settled);
     drop(cut);
-    settle().await;
+    run_until_idle().await;
     // The first of them has no answer yet; this one must not overtake the others.
     waiting.push(replica.take_ticket(&chat("c")).await.unwrap());
     held.send_replace(true);
@@ -170,7 +170,7 @@ async fn b10_after_a_cut_a_ticket_serves_who_came_before_it() {
     let mut first = holder.take_ticket(&chat("c")).await.unwrap();
     let mut second = holder.take_ticket(&chat("c")).await.unwrap();
     let mut called = other.take_ticket(&chat("c")).await.unwrap();
-    settle().await;
+    run_until_idle().await;
     let mut later = holder.take_ticket(&chat("c")).await.unwrap();
     let mut behind = other.take_ticket(&chat("c")).await.unwrap();
     a.forget_asked();
@@ -206,18 +206,18 @@ async fn b10_after_a_cut_a_withdrawal_ends_no_other_messages_turn() {
         let mut first = holder.take_ticket(&chat("c")).await.unwrap();
         let mut second = holder.take_ticket(&chat("c")).await.unwrap();
         let mut called = other.take_ticket(&chat("c")).await.unwrap();
-        settle().await;
+        run_until_idle().await;
         let later = holder.take_ticket(&chat("c")).await.unwrap();
         cut.revoke(LostReason::Settled);
         drop(cut);
         let theirs = wait(&other, &mut called).await;
         let mut later = Some(later);
         drop(later.take_if(|_| !granted));
-        settle().await;
+        run_until_idle().await;
         theirs.keep(0);
         let one = wait(&holder, &mut first).await;
         drop(later);
-        settle().await;
+        run_until_idle().await;
         one.check().unwrap();
         let held = a.look(|machine| machine.turn_counts());
         assert_eq!(held.0, 1, "the turn is held by whoever has it");
@@ -238,7 +238,7 @@ async fn b10_after_a_cut_a_ticket_that_is_being_withdrawn_serves_nobody() {
     let cut = turn(&holder, &chat("c")).await;
     let mut first = holder.take_ticket(&chat("c")).await.unwrap();
     let mut called = other.take_ticket(&chat("c")).await.unwrap();
-    settle().await;
+    run_until_idle().await;
     let later = holder.take_ticket(&chat("c")).await.unwrap();
     let mut behind = other.take_ticket(&chat("c")).await.unwrap();
     let withdrawn = later.id();
@@ -249,7 +249,7 @@ async fn b10_after_a_cut_a_ticket_that_is_being_withdrawn_serves_nobody() {
         withdraws.then(|| refused.take()).flatten()
     });
     drop(later);
-    settle().await;
+    run_until_idle().await;
     cut.revoke(LostReason::Settled);
     drop(cut);
     wait(&other, &mut called).await.keep(0);
@@ -359,7 +359,7 @@ async fn b10_beyond_the_bound_the_least_recently_used_goes() {
         let next = turn(&replica, &chat(name)).await;
         fences.push(next.fence());
         next.keep(0);
-        settle().await;
+        run_until_idle().await;
     }
     assert_eq!(fences[0], fences[2]);
     assert_eq!(a.look(|machine| machine.turn_counts()), (2, 0));
@@ -375,7 +375,7 @@ async fn b10_a_chat_called_back_twice_within_a_minute_rests_for_a_minute() {
     let stays = async || {
         let next = turn(&holder, &chat("c")).await;
         next.keep(0);
-        settle().await;
+        run_until_idle().await;
         a.look(|machine| machine.turn_counts()) == (1, 0)
     };
     let calls = async || drop(turn(&other, &chat("c")).await);
@@ -404,15 +404,15 @@ async fn b10_turned_off_or_stopped_nothing_stays() {
     }
     let at_work = turn(&replica, &chat("e")).await;
     replica.keep_turns(None);
-    settle().await;
+    run_until_idle().await;
     assert_eq!(a.look(|machine| machine.turn_counts()), (1, 0), "but what is at work");
     at_work.check().unwrap();
     at_work.keep(0);
-    settle().await;
+    run_until_idle().await;
     assert_eq!(a.look(|machine| machine.turn_counts()), (0, 0));
     let plain = turn(&other, &chat("c")).await;
     plain.keep(0);
-    settle().await;
+    run_until_idle().await;
     assert_eq!(a.look(|machine| machine.turn_counts()), (0, 0), "as in the beginning");
 }
 

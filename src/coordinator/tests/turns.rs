@@ -9,8 +9,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::{
-    Applies, Fault, LEASE, SECOND, Scene, chat, is_renewal, message, open, pass, prefix, scene,
-    settle, turn,
+    Applies, Fault, LEASE, SECOND, Scene, chat, is_renewal, message, open, pass, prefix,
+    run_until_idle, scene, turn,
 };
 use crate::clock::{BootInstant, ManualClock};
 use crate::coordinator::JournaledTurn;
@@ -38,10 +38,10 @@ async fn b7_a_turn_comes_from_the_own_nodes_apply() {
     let mut ticket = replica.take_ticket(&chat("c")).await.unwrap();
     let state = a.look(|machine| machine.ticket(&prefix(), ticket.id()));
     assert!(matches!(state, crate::machine::TicketState::Granted { .. }), "the group granted it");
-    settle().await;
+    run_until_idle().await;
     replica.wait_turn(&mut ticket, clock.now()).await.expect_err("this node has not applied it");
     a.applies(Applies::Shown);
-    settle().await;
+    run_until_idle().await;
     replica.wait_turn(&mut ticket, clock.now()).await.unwrap().check().unwrap();
 }
 
@@ -55,21 +55,21 @@ async fn b7_a_replaced_state_is_read_again() {
     a.applies(Applies::Lost);
     drop(held);
     replica.admit(vec![message(&chat("d"), "m")]).await.unwrap();
-    settle().await;
+    run_until_idle().await;
     replica.wait_turn(&mut waiting, clock.now()).await.expect_err("the effect was lost");
     a.applies(Applies::Shown);
     a.wakeups.raise_all();
-    settle().await;
+    run_until_idle().await;
     replica.wait_turn(&mut waiting, clock.now()).await.unwrap().check().unwrap();
     let JournaledTurn { turn, record } = replica.next_journaled().await.unwrap();
     assert_eq!((turn.key(), record.id.as_str()), (&chat("d"), "m"));
     // A second time tells nothing new.
     a.wakeups.raise_all();
-    settle().await;
+    run_until_idle().await;
     let again = tokio::select! {
         biased;
         again = replica.next_journaled() => again,
-        () = settle() => None,
+        () = run_until_idle() => None,
     };
     assert!(again.is_none(), "one grant is handed out once");
 }
@@ -83,10 +83,10 @@ async fn b7_a_session_that_ended_unseen_is_lost() {
     a.applies(Applies::Lost);
     let expire = Command::ExpireSession { session: held.incarnation(), seq: 0 };
     hub.execute(expire, BootInstant::never()).await.unwrap();
-    settle().await;
+    run_until_idle().await;
     a.applies(Applies::Shown);
     a.wakeups.raise_all();
-    settle().await;
+    run_until_idle().await;
     held.check().expect_err("its session is gone");
 }
 
@@ -104,7 +104,7 @@ async fn b7_waiting_asks_nothing_of_the_group() {
         let waiter = waiter.clone();
         waiters.spawn(async move { turn(&waiter, &key).await.check() });
     }
-    settle().await;
+    run_until_idle().await;
     a.forget_asked();
     b.forget_asked();
     pass(&clock, LEASE * 4).await;
@@ -114,7 +114,7 @@ async fn b7_waiting_asks_nothing_of_the_group() {
         assert_eq!(asked.len(), 12, "one a third of the lease");
     }
     drop(held);
-    settle().await;
+    run_until_idle().await;
     while let Some(turn) = waiters.try_join_next() {
         turn.unwrap().unwrap();
     }
@@ -138,7 +138,7 @@ async fn case_c1_a_handler_longer_than_the_lease_keeps_its_turn() {
         second.wait_turn(&mut next, clock.now()).await.expect_err("no overlap");
     }
     drop(held);
-    settle().await;
+    run_until_idle().await;
     second.wait_turn(&mut next, clock.now()).await.unwrap().check().unwrap();
 }
 
@@ -304,7 +304,7 @@ async fn case_c19_replicas_that_start_at_once_share_the_waiting_chats() {
         });
     }
     for _ in 0..100 {
-        settle().await;
+        run_until_idle().await;
         if seen.lock().len() == 100 {
             break;
         }
@@ -363,7 +363,7 @@ async fn e2_a_dropped_coordinator_ends_with_its_lease() {
     let replica = open(&a, "a").await;
     let session = replica.incarnation().unwrap();
     drop(replica);
-    settle().await;
+    run_until_idle().await;
     assert_eq!(Arc::strong_count(&a), 1, "nothing holds on to the group");
     assert!(look(&hub, |machine| machine.session(session).is_some()));
     pass(&clock, LEASE + SECOND).await;

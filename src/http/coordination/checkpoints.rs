@@ -3,7 +3,7 @@
 //! The revision is the ETag. With `Botmesh-Fence` and `Botmesh-Chat` the write is accepted only
 //! while exactly that fence holds that chat's turn (guarantee C10).
 
-use axum::Json as Answer;
+use axum::Json as JsonResponse;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_TYPE, ETAG};
@@ -22,11 +22,14 @@ use crate::types::{Fence, Prefix, Revision};
 
 /// `GET /v1/{prefix}/checkpoints/{key}?consistency=`
 #[derive(Debug, Deserialize)]
-pub(crate) struct Read {
+pub(crate) struct ReadQuery {
     consistency: Option<String>,
 }
 
-pub(crate) async fn read(State(api): State<Api>, call: Call<Read>) -> Result<Response, ApiError> {
+pub(crate) async fn read(
+    State(api): State<Api>,
+    call: Call<ReadQuery>,
+) -> Result<Response, ApiError> {
     let row = RowKey { table: Table::Checkpoint, prefix: call.prefix()?, key: call.chat()? };
     match call.query.consistency.as_deref() {
         None | Some("linearizable") => api.barrier().await?,
@@ -52,7 +55,7 @@ pub(crate) async fn write(
     let value = call.body.0.to_vec();
     let op = Op::Put { row: row.clone(), value, expect, ttl_ms: None };
     let revision = commit(&api, &row.prefix, call, op).await?;
-    Ok(Answer(json!({ "revision": revision })).into_response())
+    Ok(JsonResponse(json!({ "revision": revision })).into_response())
 }
 
 /// `DELETE /v1/{prefix}/checkpoints/{key}`
@@ -66,7 +69,7 @@ pub(crate) async fn delete(State(api): State<Api>, call: Call) -> Result<Respons
     let op = Op::Delete { row: row.clone(), expect };
     commit(&api, &row.prefix, call, op).await?;
     // A delete makes no revision of its own; it answers the one that is gone.
-    Ok(Answer(json!({ "revision": deleted })).into_response())
+    Ok(JsonResponse(json!({ "revision": deleted })).into_response())
 }
 
 async fn commit<B: FromBody>(

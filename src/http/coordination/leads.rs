@@ -1,6 +1,6 @@
 //! Leads: the right to one named job, taken only while nobody has it.
 
-use axum::Json as Answer;
+use axum::Json as JsonResponse;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -39,7 +39,7 @@ pub(crate) async fn take(
             },
             _ => return Err(ApiError::Defect),
         };
-    Ok(Answer(json!({ "fence": fence })).into_response())
+    Ok(JsonResponse(json!({ "fence": fence })).into_response())
 }
 
 /// `DELETE /v1/{prefix}/leads/{name}?session=`: afterwards this session does not have the lead,

@@ -3,7 +3,7 @@
 //! The token is an opaque string to the caller. Whatever is not the token of the acquisition that
 //! holds the lock is stale, also what never was a token; and a refusal does not tell the holder's.
 
-use axum::Json as Answer;
+use axum::Json as JsonResponse;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -63,7 +63,7 @@ pub(crate) async fn acquire(
     match api.execute(&prefix, None, call.once, command, api.deadline()).await? {
         Reply::Lock { token, fence, ttl_ms } => {
             let answer = json!({ "token": Token(token).text(), "fence": fence, "ttl_ms": ttl_ms });
-            Ok((StatusCode::CREATED, Answer(answer)).into_response())
+            Ok((StatusCode::CREATED, JsonResponse(answer)).into_response())
         }
         Reply::Held(holder) => Err(ApiError::Held { holder: None, fence: holder.fence }),
         _ => Err(ApiError::Defect),
@@ -88,7 +88,7 @@ pub(crate) async fn renew(
     let command = Command::RenewLock { prefix: prefix.clone(), key, token: token.0, ttl_ms };
     match api.execute(&prefix, None, call.once, command, api.deadline()).await? {
         Reply::Renewed { lease_ms, .. } => {
-            Ok(Answer(json!({ "ttl_ms": lease_ms })).into_response())
+            Ok(JsonResponse(json!({ "ttl_ms": lease_ms })).into_response())
         }
         Reply::Stale => Err(ApiError::StaleToken),
         _ => Err(ApiError::Defect),

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use axum::Json as Answer;
+use axum::Json as JsonResponse;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -47,7 +47,7 @@ pub(crate) async fn open(
     match api.execute(&prefix, None, call.once, command, api.deadline()).await? {
         Reply::Session { session, lease_ms, .. } => {
             let answer = json!({ "session": session, "lease_ms": lease_ms });
-            Ok((StatusCode::CREATED, Answer(answer)).into_response())
+            Ok((StatusCode::CREATED, JsonResponse(answer)).into_response())
         }
         _ => Err(ApiError::Defect),
     }
@@ -61,7 +61,7 @@ pub(crate) async fn renew(State(api): State<Api>, call: Call) -> Result<Response
     let command = Command::RenewSession { session, seq: None };
     match api.execute(&prefix, Some(session), call.once, command, deadline).await? {
         Reply::Renewed { lease_ms, .. } => {
-            Ok(Answer(json!({ "valid_ms": lease_ms })).into_response())
+            Ok(JsonResponse(json!({ "valid_ms": lease_ms })).into_response())
         }
         _ => Err(ApiError::Defect),
     }

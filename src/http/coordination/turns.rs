@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use axum::Json as Answer;
+use axum::Json as JsonResponse;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -168,7 +168,7 @@ impl Api {
 }
 
 fn granted(ticket: TicketId, grant: Grant) -> Response {
-    Answer(json!({
+    JsonResponse(json!({
         "ticket": ticket,
         "granted": true,
         "fence": grant.fence,
@@ -179,5 +179,5 @@ fn granted(ticket: TicketId, grant: Grant) -> Response {
 
 fn waiting(ticket: TicketId, ahead: u64) -> Response {
     let answer = json!({ "ticket": ticket, "granted": false, "ahead": ahead });
-    (StatusCode::ACCEPTED, Answer(answer)).into_response()
+    (StatusCode::ACCEPTED, JsonResponse(answer)).into_response()
 }

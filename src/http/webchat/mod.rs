@@ -20,11 +20,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Query, State};
+use axum::extract::{OriginalUri, Query, State};
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, X_CONTENT_TYPE_OPTIONS};
-use axum::http::{HeaderMap, Method, header};
+use axum::http::{HeaderMap, Method, Uri, header};
 use axum::response::sse::{Event, KeepAlive, Sse};
-use axum::response::{Html, IntoResponse, Response};
+use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use futures_util::stream;
@@ -37,7 +37,7 @@ use tower_http::cors::{AllowOrigin, CorsLayer};
 use super::descriptors;
 use super::error::ApiError;
 use super::gate::Gate;
-use crate::provider::ContentBody;
+use crate::provider::{ContentBody, Link, addressed};
 use crate::store::{OutboxEntry, Store};
 use crate::types::ChatKey;
 
@@ -63,10 +63,30 @@ pub struct Options {
     pub stop: CancellationToken,
 }
 
+/// What ends open streams.
+#[derive(Clone)]
+enum End {
+    /// The stop of the listener that serves them.
+    Listener(CancellationToken),
+    /// The stop of the bot, where a program serves them that has no token for it.
+    Bot(Link),
+}
+
+impl End {
+    async fn comes(self) {
+        match self {
+            Self::Listener(stop) => stop.cancelled().await,
+            Self::Bot(link) => link.closing().await,
+        }
+    }
+}
+
 #[derive(Clone)]
 struct Chat {
     store: Arc<dyn Store>,
-    options: Arc<Options>,
+    channel: Arc<str>,
+    nodes: Arc<[Origin]>,
+    end: End,
     pages: Gate,
 }
 
@@ -76,7 +96,11 @@ pub fn router<S: Clone + Send + Sync + 'static>(
     store: Arc<dyn Store>,
     options: Options,
 ) -> Router<S> {
-    router_within(store, options, Gate::new((descriptors::limit() / 2).max(1)))
+    router_within(store, options, usual_pages())
+}
+
+fn usual_pages() -> Gate {
+    Gate::new((descriptors::limit() / 2).max(1))
 }
 
 /// As [`router`], with as many open pages as the gate has places.
@@ -85,7 +109,23 @@ pub fn router_within<S: Clone + Send + Sync + 'static>(
     options: Options,
     pages: Gate,
 ) -> Router<S> {
-    let chat = Chat { store, options: Arc::new(options), pages };
+    let Options { channel, nodes, stop } = options;
+    let end = End::Listener(stop);
+    routes(Chat { store, channel: channel.into(), nodes: nodes.into(), end, pages })
+}
+
+/// As [`router`], for a program that mounts the page: it knows no other node, and its streams end
+/// with the bot.
+pub(super) fn mounted<S: Clone + Send + Sync + 'static>(
+    store: Arc<dyn Store>,
+    channel: &str,
+    bot: Link,
+) -> Router<S> {
+    let (nodes, end, pages) = (Arc::default(), End::Bot(bot), usual_pages());
+    routes(Chat { store, channel: channel.into(), nodes, end, pages })
+}
+
+fn routes<S: Clone + Send + Sync + 'static>(chat: Chat) -> Router<S> {
     Router::new()
         .route("/", get(page))
         .route("/chat", get(page))
@@ -107,17 +147,17 @@ pub fn cors(nodes: Vec<Origin>) -> CorsLayer {
         .max_age(Duration::from_secs(600))
 }
 
-async fn page(State(chat): State<Chat>) -> Response {
-    let others: String = chat
-        .options
-        .nodes
-        .iter()
-        .flat_map(Origin::spellings)
-        .map(|url| format!(" {url}"))
-        .collect();
+async fn page(State(chat): State<Chat>, inner: Uri, OriginalUri(asked): OriginalUri) -> Response {
+    // The page looks for its stream beside itself. Mounted at `/bot` it is served there too, and
+    // beside that is the program that mounts it.
+    if inner.path() == "/" && !asked.path().ends_with('/') {
+        return Redirect::temporary(&below(&asked)).into_response();
+    }
+    let others: String =
+        chat.nodes.iter().flat_map(Origin::spellings).map(|url| format!(" {url}")).collect();
     let policy = format!(
         "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
-         img-src data: https: http:; media-src https: http:; connect-src 'self'{others}; base-uri 'none'; form-action 'none'"
+         img-src 'self' data: https: http:; media-src 'self' https: http:; connect-src 'self'{others}; base-uri 'none'; form-action 'none'"
     );
     let headers = [
         (CONTENT_SECURITY_POLICY, policy),
@@ -127,9 +167,17 @@ async fn page(State(chat): State<Chat>) -> Response {
     (headers, Html(PAGE)).into_response()
 }
 
+/// `chat` below this address, told from there: a proxy in front may have taken off the beginning of
+/// the path.
+fn below(asked: &Uri) -> String {
+    let name = asked.path().rsplit('/').next().unwrap_or_default();
+    let query = asked.query().map(|query| format!("?{query}")).unwrap_or_default();
+    format!("./{name}/chat{query}")
+}
+
 async fn nodes(State(chat): State<Chat>) -> impl IntoResponse {
-    let nodes: Vec<String> = chat.options.nodes.iter().map(Origin::to_string).collect();
-    Json(json!({ "channel": chat.options.channel, "nodes": nodes }))
+    let nodes: Vec<String> = chat.nodes.iter().map(Origin::to_string).collect();
+    Json(json!({ "channel": &*chat.channel, "nodes": nodes }))
 }
 
 #[derive(Debug, Deserialize)]
@@ -149,13 +197,12 @@ async fn events(
 ) -> Result<Response, ApiError> {
     let Query(Subscribe { chat: name, after }) =
         query.map_err(|error| ApiError::Query { why: error.body_text() })?;
-    let key = ChatKey::new(&chat.options.channel, name);
+    let key = ChatKey::new(&*chat.channel, name);
     key.check()?;
     let resumed = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
     let after = resumed.map_or(after, |resumed: u64| resumed.max(after));
     let crowded = ApiError::Crowded { what: "open chat pages", max: chat.pages.max() };
     let place = chat.pages.enter().ok_or(crowded)?;
-    let stop = chat.options.stop.clone();
     let replies = replies(chat.store, key.to_string(), after);
     let hello = Event::default().event("hello").retry(Duration::from_millis(500)).data(SOMETHING);
     let events = stream::once(async { Ok::<_, Infallible>(hello) }).chain(replies);
@@ -163,7 +210,7 @@ async fn events(
     let events = events.inspect(move |_| _ = &place);
     let alive =
         KeepAlive::new().interval(PING_EVERY).event(Event::default().event("ping").data(SOMETHING));
-    let sse = Sse::new(events.take_until(stop.cancelled_owned())).keep_alive(alive);
+    let sse = Sse::new(events.take_until(chat.end.comes())).keep_alive(alive);
     // Proxies that gather output would hold replies back.
     Ok(([("x-accel-buffering", "no")], sse).into_response())
 }
@@ -189,6 +236,7 @@ fn replies(
 
 fn event(entry: &OutboxEntry) -> Event {
     let (_, _, content) = ContentBody::decode(&entry.body).into_parts();
+    let content = addressed(content);
     // Strings, numbers and the JSON of a native form always serialise.
     let mut data = serde_json::to_value(&content).unwrap_or_default();
     data["number"] = entry.number.into();

@@ -18,9 +18,9 @@ enum Step {
     Run(u64, Box<Command>),
     /// The machine is written as a snapshot and read again.
     Snapshot,
-    /// What changed is cut.
-    Cut,
-    /// What changed is cut, and the machine made again from all cuts.
+    /// What changed is saved.
+    SavePoint,
+    /// What changed is saved, and the machine made again from all save points.
     Restart,
 }
 
@@ -122,6 +122,9 @@ fn ops(model: &Model) -> impl Strategy<Value = Op> + use<> {
         3 => tickets(model).prop_map(|ticket| Op::Acknowledge { prefix: p(), ticket }),
         3 => tickets(model).prop_map(|ticket| Op::Release { prefix: p(), ticket }),
         2 => tickets(model).prop_map(|ticket| Op::Begin { prefix: p(), ticket }),
+        2 => (tickets(model), sessions(model))
+            .prop_map(|(ticket, to)| Op::Reassign { prefix: p(), ticket, to }),
+        1 => tickets(model).prop_map(|ticket| Op::GiveUp { prefix: p(), ticket }),
         2 => (tickets(model), 0..9_u64)
             .prop_map(|(ticket, said)| Op::Keep { prefix: p(), ticket, said }),
         3 => sends.prop_map(|(chat, id, deliver, keep)| send(chat, &id.to_string(), deliver, keep)),
@@ -260,7 +263,7 @@ impl<const NEWEST: bool> ReferenceStateMachine for Reference<NEWEST> {
         prop_oneof![
             20 => (pass, commands(model)).prop_map(|(pass, command)| Step::Run(pass, command.into())),
             1 => Just(Step::Snapshot),
-            1 => Just(Step::Cut),
+            1 => Just(Step::SavePoint),
             1 => Just(Step::Restart),
         ]
         .boxed()
@@ -279,7 +282,7 @@ fn first() -> Command {
     Command::OpenSession { prefix: p(), kind, replica, node: 1, lease_ms: 100 }
 }
 
-/// The machine, and what its cuts left on the disk.
+/// The machine, and what its save points left on the disk.
 struct Subject<const NEWEST: bool> {
     kit: Kit,
     disk: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -292,18 +295,18 @@ impl<const NEWEST: bool> Subject<NEWEST> {
         self.kit.machine = machine;
     }
 
-    fn cut(&mut self) {
-        let cut = self.kit.machine.cut();
-        for (key, value) in cut.records() {
+    fn save_point(&mut self) {
+        let save_point = self.kit.machine.save_point();
+        for (key, value) in save_point.records() {
             let known = match value {
                 Some(value) => self.disk.insert(key, value).is_some(),
                 None => self.disk.remove(&key).is_some(),
             };
-            assert!(known || !cut.is_empty());
+            assert!(known || !save_point.is_empty());
         }
         let whole: BTreeMap<_, _> = self.kit.machine.freeze().records().collect();
-        assert_eq!(self.disk, whole, "the cuts laid over each other are the state");
-        assert!(self.kit.machine.cut().is_empty());
+        assert_eq!(self.disk, whole, "the save points laid over each other are the state");
+        assert!(self.kit.machine.save_point().is_empty());
     }
 
     fn agree(&self, model: &Model) {
@@ -397,14 +400,14 @@ impl<const NEWEST: bool> StateMachineTest for Subject<NEWEST> {
                 let mut loaded = Machine::read(&mut bytes.as_slice()).unwrap();
                 assert_eq!(super::kit::bytes(&loaded), bytes);
                 assert_eq!(loaded.freeze().hash(), hash);
-                assert!(loaded.cut().is_empty());
-                // The disk has what was cut before; the snapshot is not written there.
-                subject.cut();
+                assert!(loaded.save_point().is_empty());
+                // The disk has what was saved before; the snapshot is not written there.
+                subject.save_point();
                 subject.set(loaded);
             }
-            Step::Cut => subject.cut(),
+            Step::SavePoint => subject.save_point(),
             Step::Restart => {
-                subject.cut();
+                subject.save_point();
                 let loaded = Machine::from_records(subject.disk.clone()).unwrap();
                 assert_eq!(super::kit::bytes(&loaded), subject.kit.bytes());
                 subject.set(loaded);

@@ -185,7 +185,7 @@ fn m5_the_stored_form_of_interruptions_does_not_change() {
     assert_eq!(records.last(), Some(&(vec![24, 0, 1], vec![1, 1])));
     let mut again = Machine::from_records(records.clone()).unwrap();
     assert_eq!(again.interruptions(&p(), ticket), kit.machine.interruptions(&p(), ticket));
-    assert!(again.cut().is_empty());
+    assert!(again.save_point().is_empty());
     let without: Vec<_> = records.into_iter().filter(|record| record.0[0] != 9).collect();
     assert!(matches!(Machine::from_records(without), Err(LoadError::Corrupt(_))));
 }

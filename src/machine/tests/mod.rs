@@ -1,16 +1,17 @@
 //! Tests of the machine as a whole.
 
 mod against_model;
+mod channel_owners;
 mod dedupe;
-mod endings;
 mod golden;
-mod homes;
+mod held_message;
 mod interruptions;
 mod kit;
 mod model;
 mod model_writes;
 mod processes;
 mod rekey;
+mod session_reaper;
 mod stored;
 mod transcript;
 mod turns;

@@ -31,7 +31,7 @@ pub(crate) struct Place {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Kept {
+pub(crate) struct KeptFence {
     pub(crate) key: RowKey,
     pub(crate) value: Vec<u8>,
     pub(crate) revision: Revision,
@@ -75,7 +75,7 @@ pub(crate) struct Model {
     pub(crate) last: Vec<(QueueKey, Incarnation, u64)>,
     /// Fences that outlast their ticket, whose they are, and how much was said under them.
     pub(crate) going_on: Vec<(QueueKey, Incarnation, Fence, u64)>,
-    pub(crate) rows: Vec<Kept>,
+    pub(crate) rows: Vec<KeptFence>,
     /// Messages in the order they were seen, and when.
     pub(crate) seen: Vec<(Admit, u64)>,
     /// Chats' keys, each with all that the chat has had, and until when that is known.
@@ -545,14 +545,7 @@ impl Model {
     pub(crate) fn give_back(&mut self, ticket: TicketId) {
         let place = self.place(ticket).unwrap().clone();
         match place.message {
-            Some((message, attempts)) if attempts + 1 >= self.limits.attempts_max => {
-                self.dead.push((ticket, message));
-                self.dead.sort_by_key(|(ticket, _)| *ticket);
-                if self.dead.len() > self.limits.dead_letters_max as usize {
-                    self.dead.remove(0);
-                }
-                self.leave(ticket);
-            }
+            Some((_, attempts)) if attempts + 1 >= self.limits.attempts_max => self.bury(ticket),
             Some((message, attempts)) => {
                 self.end_fence(&place.queue);
                 let place = self.place_mut(ticket);

@@ -1,7 +1,7 @@
 //! The second half of the naive model: commits, outboxes, tasks and idempotency keys.
 
 use super::kit::{row, turn};
-use super::model::{Job, Kept, Model, Place, Sent};
+use super::model::{Job, KeptFence, Model, Place, Sent};
 use crate::machine::RowKey;
 use crate::machine::*;
 use crate::types::*;
@@ -57,7 +57,7 @@ impl Model {
                 self.rows.retain(|kept| kept.key != *row);
                 if *ttl_ms != Some(0) {
                     let (key, value) = (row.clone(), value.clone());
-                    self.rows.push(Kept { key, value, revision, expires_ms });
+                    self.rows.push(KeptFence { key, value, revision, expires_ms });
                 }
                 return Ok(revision);
             }
@@ -79,6 +79,32 @@ impl Model {
                     return Err(fenced(*ticket));
                 }
                 self.place_mut(*ticket).begins(true);
+            }
+            Op::Reassign { ticket, .. } | Op::GiveUp { ticket, .. } => {
+                if let Op::Reassign { to, .. } = op {
+                    let to = self.life(*to).filter(|life| life.kind == SessionKind::Replica);
+                    to.ok_or(Refusal::SessionExpired)?;
+                }
+                let holds = acting.is_some_and(|acting| acting.id == *ticket);
+                let waits = self.place(*ticket).is_some_and(|place| place.message.is_some());
+                if !holds || !waits || released.contains(ticket) {
+                    return Err(fenced(*ticket));
+                }
+                released.push(*ticket);
+                let place = self.place_mut(*ticket);
+                let queue = place.queue.clone();
+                match op {
+                    Op::Reassign { to, .. } => {
+                        (place.owner, place.grant) = (Some(*to), None);
+                        place.begins(false);
+                        self.end_fence(&queue);
+                        self.grant(&queue);
+                    }
+                    _ => {
+                        self.bury(*ticket);
+                        self.grant(&queue);
+                    }
+                }
             }
             Op::Release { ticket, .. } => {
                 let owner = acting.and_then(|acting| acting.owner);
@@ -241,7 +267,7 @@ impl Model {
             if at(self, to).is_none() {
                 self.revision += 1;
                 let revision = Revision(self.revision);
-                self.rows.push(Kept { key: row(to), revision, ..moved });
+                self.rows.push(KeptFence { key: row(to), revision, ..moved });
             }
         }
         for id in ids(self, false) {
@@ -280,6 +306,17 @@ impl Model {
             self.remember_move(from, to);
         }
         Reply::Done
+    }
+
+    /// A message becomes a dead letter.
+    pub(crate) fn bury(&mut self, ticket: TicketId) {
+        let (message, _) = self.place(ticket).unwrap().message.clone().unwrap();
+        self.dead.push((ticket, message));
+        self.dead.sort_by_key(|(ticket, _)| *ticket);
+        if self.dead.len() > self.limits.dead_letters_max as usize {
+            self.dead.remove(0);
+        }
+        self.leave(ticket);
     }
 
     pub(crate) fn admit(&mut self, message: &Admit, owner: Option<Incarnation>) -> Admission {

@@ -119,14 +119,14 @@ fn what_came_and_went_between_two_cuts_leaves_no_record() {
     let mut kit = Kit::new();
     let a = kit.replica("a");
     let (old, _) = kit.take(a, turn("old"));
-    assert!(!kit.machine.cut().is_empty());
-    assert!(kit.machine.cut().is_empty());
+    assert!(!kit.machine.save_point().is_empty());
+    assert!(kit.machine.save_point().is_empty());
     let (ticket, _) = kit.take(a, turn("c"));
     kit.release(ticket, a);
     kit.release(old, a);
-    let cut = kit.machine.cut();
-    // Of the tickets (table 7), only the one of the earlier cut is deleted.
-    let tickets: Vec<_> = cut.records().filter(|record| record.0[0] == 7).collect();
+    let save_point = kit.machine.save_point();
+    // Of the tickets (table 7), only the one of the earlier save point is deleted.
+    let tickets: Vec<_> = save_point.records().filter(|record| record.0[0] == 7).collect();
     assert_eq!(tickets.len(), 1);
     assert_eq!(tickets[0].1, None);
 }

@@ -24,7 +24,7 @@ const SKEW_MS: u64 = 120_000;
 
 /// An interaction, as it is stored. Not shown: who has the token may answer.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Asked {
+pub(crate) struct StoredInteraction {
     pub(crate) id: String,
     pub(crate) application: String,
     pub(crate) token: String,
@@ -34,7 +34,7 @@ pub(crate) struct Asked {
     pub(crate) answer: Option<String>,
 }
 
-impl Asked {
+impl StoredInteraction {
     pub(crate) fn new(id: &str, application: &str, token: &str, answers: bool) -> Self {
         let (id, application, token) = (id.to_owned(), application.to_owned(), token.to_owned());
         Self { id, application, token, answers, answer: None }
@@ -55,13 +55,13 @@ pub(crate) fn row_of(id: &str) -> String {
 pub(crate) struct Interactions {
     known: Mutex<Known>,
     /// One was acknowledged, or will not be.
-    settled: Notify,
+    changed: Notify,
 }
 
 #[derive(Default)]
 struct Known {
     /// With whether the acknowledgement is on its way.
-    open: HashMap<String, (Asked, bool)>,
+    open: HashMap<String, (StoredInteraction, bool)>,
     /// What was taken before this is in the store alone.
     since_ms: u64,
 }
@@ -72,33 +72,33 @@ impl Interactions {
         *self.known.lock() = Known { open: HashMap::new(), since_ms: now_ms() };
     }
 
-    pub(crate) fn insert(&self, asked: &[Asked]) {
+    pub(crate) fn insert(&self, asked: &[StoredInteraction]) {
         let mut known = self.known.lock();
         let oldest = now_ms().saturating_sub(millis(ANSWERABLE) + SKEW_MS);
         known.open.retain(|id, _| made_ms(id).is_some_and(|made| made >= oldest));
         known.open.extend(asked.iter().map(|asked| (asked.id.clone(), (asked.clone(), true))));
     }
 
-    pub(crate) fn settle(&self, id: &str) {
+    pub(crate) fn acknowledged(&self, id: &str) {
         if let Some((_, pending)) = self.known.lock().open.get_mut(id) {
             *pending = false;
         }
-        self.settled.notify_waiters();
+        self.changed.notify_waiters();
     }
 
     /// One that this replica took, once it is acknowledged.
-    pub(crate) async fn find(&self, id: &str) -> Option<Asked> {
+    pub(crate) async fn find(&self, id: &str) -> Option<StoredInteraction> {
         let found = async {
             loop {
-                let settled = self.settled.notified();
-                tokio::pin!(settled);
-                settled.as_mut().enable();
+                let changed = self.changed.notified();
+                tokio::pin!(changed);
+                changed.as_mut().enable();
                 match self.known.lock().open.get(id) {
                     Some((asked, false)) => return Some(asked.clone()),
                     Some((_, true)) => {}
                     None => return None,
                 }
-                settled.await;
+                changed.await;
             }
         };
         // What was not acknowledged by then never will be: there is nothing to answer.
@@ -110,7 +110,7 @@ impl Interactions {
         made_ms < self.known.lock().since_ms.saturating_add(SKEW_MS)
     }
 
-    pub(crate) fn update(&self, asked: &Asked) {
+    pub(crate) fn update(&self, asked: &StoredInteraction) {
         self.known.lock().open.insert(asked.id.clone(), (asked.clone(), false));
     }
 }

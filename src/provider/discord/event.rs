@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::account::Discord;
-use super::answerable::{Asked, made_ms};
+use super::answerable::{StoredInteraction, made_ms};
 use super::rest::is_id;
 use crate::content::{Choice, File, MediaKind, Received};
 use crate::provider::batch::{BadItem, Batch};
@@ -14,7 +14,7 @@ use crate::types::{ChatKey, Message};
 pub(crate) struct Unpacked {
     pub(crate) batch: Batch,
     /// Interactions among the messages, which are to be acknowledged.
-    pub(crate) asked: Vec<Asked>,
+    pub(crate) asked: Vec<StoredInteraction>,
 }
 
 impl Discord {
@@ -84,7 +84,11 @@ impl Discord {
     }
 
     /// A command, a button, a form.
-    fn interaction(&self, data: &Value, asked: &mut Vec<Asked>) -> Result<Message, Not> {
+    fn interaction(
+        &self,
+        data: &Value,
+        asked: &mut Vec<StoredInteraction>,
+    ) -> Result<Message, Not> {
         let payload = data.get("data").unwrap_or(&Value::Null);
         let (kind, said, answers) = match data.get("type").and_then(Value::as_u64) {
             Some(2) => ("command", command(payload), true),
@@ -100,7 +104,7 @@ impl Discord {
         let token = text(data, "token").ok_or(Not::Good("it has no token"))?;
         let application = self::id(data, "application_id");
         let application = application.ok_or(Not::Good("it does not name the application"))?;
-        asked.push(Asked::new(id, application, token, answers));
+        asked.push(StoredInteraction::new(id, application, token, answers));
         let mut taken = Message::text(id, chat, said);
         taken.kind = kind.to_owned();
         taken.lang = text(data, "locale").map(str::to_owned);
@@ -291,6 +295,14 @@ mod tests {
         assert_eq!(button.chat.to_string(), "dc:20:9");
         let form = message("INTERACTION_CREATE", FORM);
         assert_eq!((form.text.as_str(), &*form.kind), ("one\nx, y", "form"));
+    }
+
+    #[test]
+    fn p1_td21_what_was_forwarded_is_heard() {
+        let mut data: Value = serde_json::from_str(MESSAGE).unwrap();
+        data["content"] = "".into();
+        data["message_snapshots"] = json!([{ "message": { "content": "look" } }]);
+        assert_eq!(unpack("MESSAGE_CREATE", &data).batch.messages[0].text, "look");
     }
 
     #[test]

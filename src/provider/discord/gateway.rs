@@ -13,12 +13,12 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::account::Discord;
-use super::answerable::{Asked, now_ms};
+use super::answerable::{StoredInteraction, now_ms};
 use super::event::Unpacked;
-use super::pace::{Identified, Left, Seen};
+use super::pace::{Identified, LastIdentify, Left};
 use super::rest;
 use super::session::{Dispatch, RESUMES_MAX, Session, State};
-use super::socket::{Fault, Said, Socket};
+use super::socket::{Received, Socket, SocketError};
 use crate::provider::batch::{BadItem, Batch};
 use crate::provider::link::{Link, Notice};
 use crate::provider::{Closed, DeliverError, ProviderError};
@@ -51,8 +51,8 @@ enum End {
     Failed(ProviderError),
 }
 
-impl From<Fault> for End {
-    fn from(fault: Fault) -> Self {
+impl From<SocketError> for End {
+    fn from(fault: SocketError) -> Self {
         Self::Again(fault.to_string(), Duration::ZERO)
     }
 }
@@ -87,7 +87,7 @@ pub(crate) struct Gateway<'a> {
     link: Link,
     /// Acknowledgements on their way.
     telling: Mutex<JoinSet<()>>,
-    seen: Mutex<Seen>,
+    seen: Mutex<LastIdentify>,
 }
 
 impl<'a> Gateway<'a> {
@@ -121,9 +121,9 @@ impl<'a> Gateway<'a> {
                 trouble = TROUBLE_WAIT;
             }
             let provider = &self.discord.id;
-            let wait = match self.settled(end, &mut state).await {
+            let wait = match self.outcome_of(end, &mut state).await {
                 End::Again(why, wait) => {
-                    tracing::info!(%provider, %why, "connecting to the gateway anew");
+                    tracing::info!(%provider, %why, "connecting to the gateway again");
                     wait
                 }
                 End::Lost(why) => {
@@ -146,7 +146,7 @@ impl<'a> Gateway<'a> {
     }
 
     /// What a connection's end comes to. Where no session repeats what was read, that is taken now.
-    async fn settled(&self, end: End, state: &mut State) -> End {
+    async fn outcome_of(&self, end: End, state: &mut State) -> End {
         let end = match end {
             End::Again(why, _) if state.is_hopeless() => {
                 End::Lost(format!("{why}, after {RESUMES_MAX} RESUMEs"))
@@ -171,7 +171,7 @@ impl<'a> Gateway<'a> {
     async fn connection(&self, state: &mut State) -> End {
         match self.enter(state).await {
             Ok((mut socket, every)) => {
-                let end = self.attend(&mut socket, every, state).await;
+                let end = self.listen(&mut socket, every, state).await;
                 socket.close().await;
                 end
             }
@@ -186,9 +186,10 @@ impl<'a> Gateway<'a> {
             Some(_) => self.address(&self.ask().await?)?,
             None => self.leave_to_identify().await?,
         };
-        let greeted = self.greeted(&url, state.session.is_some()).await;
-        // The next try asks where the gateway is.
-        state.astray = greeted.is_err() && !state.astray;
+        let mut reached = false;
+        let greeted = self.greeted(&url, state.session.is_some(), &mut reached).await;
+        // The next try asks where the gateway is, unless it was there.
+        state.astray = greeted.is_err() && !reached && !state.astray;
         let (mut socket, every) = greeted?;
         state.greeted = Some(Instant::now());
         let Discord { token, intents, .. } = self.discord;
@@ -212,12 +213,21 @@ impl<'a> Gateway<'a> {
     }
 
     /// Connects and is greeted; how often a heartbeat is wanted.
-    async fn greeted(&self, url: &str, resumes: bool) -> Result<(Socket, Duration), End> {
+    async fn greeted(
+        &self,
+        url: &str,
+        resumes: bool,
+        reached: &mut bool,
+    ) -> Result<(Socket, Duration), End> {
         let plain = self.discord.base_url.starts_with("http://");
         let mut socket = Socket::open(url, plain).await?;
         let hello = match socket.first().await? {
-            Said::Payload(payload) if payload["op"] == 10 => payload,
-            Said::Closed(code) => return Err(closed(code, resumes)),
+            Received::Payload(payload) if payload["op"] == 10 => payload,
+            Received::Payload(payload) if payload["op"] == 7 => {
+                *reached = true;
+                return Err(again("the gateway asked for another connection at once"));
+            }
+            Received::Closed(code) => return Err(closed(code, resumes)),
             _ => return Err(again("the gateway did not begin with HELLO")),
         };
         let every = hello.pointer("/d/heartbeat_interval").and_then(Value::as_u64);
@@ -227,7 +237,7 @@ impl<'a> Gateway<'a> {
     }
 
     /// Takes what comes until the connection is over.
-    async fn attend(&self, socket: &mut Socket, every: Duration, state: &mut State) -> End {
+    async fn listen(&self, socket: &mut Socket, every: Duration, state: &mut State) -> End {
         let resumes = state.session.is_some();
         let mut beat = Beat::new(every);
         let mut taking: Option<Taking<'_>> = None;
@@ -254,12 +264,12 @@ impl<'a> Gateway<'a> {
                 said = socket.next(), if state.pending.len() < PENDING_MAX => said,
             };
             let payload = match said {
-                Ok(Said::Payload(payload)) => payload,
-                Ok(Said::Foreign) => {
+                Ok(Received::Payload(payload)) => payload,
+                Ok(Received::Foreign) => {
                     self.bad("frame", "it is no JSON");
                     continue;
                 }
-                Ok(Said::Closed(code)) => break closed(code, resumes),
+                Ok(Received::Closed(code)) => break closed(code, resumes),
                 Err(fault) => break fault.into(),
             };
             match payload["op"].as_u64() {
@@ -370,7 +380,7 @@ impl<'a> Gateway<'a> {
     async fn take(
         &self,
         batch: Batch,
-        asked: Vec<Asked>,
+        asked: Vec<StoredInteraction>,
         session: Session,
     ) -> Result<Session, DeliverError> {
         let Discord { id, .. } = self.discord;
@@ -432,8 +442,8 @@ impl<'a> Gateway<'a> {
 
     async fn ask(&self) -> Result<Value, End> {
         self.discord.gateway_bot().await.map_err(|fault| match fault {
-            rest::Fault::Said { status: 401, .. } => End::Closed(Closed::Unlinked),
-            rest::Fault::Wait(wait) => End::Again(fault.to_string(), wait),
+            rest::RestError::Said { status: 401, .. } => End::Closed(Closed::Unlinked),
+            rest::RestError::Wait(wait) => End::Again(fault.to_string(), wait),
             fault => End::Again(fault.to_string(), Duration::ZERO),
         })
     }

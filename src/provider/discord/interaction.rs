@@ -11,9 +11,11 @@ use hyper::Method;
 use serde_json::json;
 
 use super::account::Discord;
-use super::answerable::{ACKNOWLEDGE_WITHIN, ANSWERABLE, Asked, made_ms, millis, now_ms, row_of};
-use super::rest::{Fault, PATIENCE, Route, send_error, sent_id};
-use super::send::body;
+use super::answerable::{
+    ACKNOWLEDGE_WITHIN, ANSWERABLE, StoredInteraction, made_ms, millis, now_ms, row_of,
+};
+use super::rest::{PATIENCE, RestError, Route, send_error, sent_id};
+use super::send::{body, payload};
 use crate::content::Content;
 use crate::provider::link::Link;
 use crate::provider::{DeliverError, Delivery, SendError, SentId};
@@ -29,8 +31,13 @@ const DEFERRED_UPDATE: u64 = 6;
 
 impl Discord {
     /// Notes interactions before they are journaled: one that comes again changes nothing.
-    pub(crate) async fn note(&self, link: &Link, asked: &[Asked]) -> Result<(), DeliverError> {
-        let rows: Vec<_> = asked.iter().filter(|one| one.answers).map(Asked::row).collect();
+    pub(crate) async fn note(
+        &self,
+        link: &Link,
+        asked: &[StoredInteraction],
+    ) -> Result<(), DeliverError> {
+        let rows: Vec<_> =
+            asked.iter().filter(|one| one.answers).map(StoredInteraction::row).collect();
         if !rows.is_empty() {
             link.keep(&self.id, rows, ANSWERABLE).await?;
         }
@@ -39,7 +46,7 @@ impl Discord {
     }
 
     /// Tells Discord that the bot has it, again where no answer comes: told twice, it is told once.
-    pub(crate) async fn acknowledge(self, asked: Asked) {
+    pub(crate) async fn acknowledge(self, asked: StoredInteraction) {
         let kind = if asked.answers { DEFERRED_ANSWER } else { DEFERRED_UPDATE };
         let path = format!("/interactions/{}/{}/callback", asked.id, asked.token);
         let route = Route { by: &asked.token, shared: false };
@@ -48,10 +55,12 @@ impl Discord {
             loop {
                 let told = self.call(Method::POST, &path, route, Some(&body), ACKNOWLEDGE_TRY);
                 match told.await {
-                    Ok(_) | Err(Fault::Said { code: ACKNOWLEDGED, .. }) => return,
-                    Err(Fault::Wait(wait)) => tokio::time::sleep(wait).await,
+                    Ok(_) | Err(RestError::Said { code: ACKNOWLEDGED, .. }) => return,
+                    Err(RestError::Wait(wait)) => tokio::time::sleep(wait).await,
                     Err(
-                        Fault::ApiClient(_) | Fault::Foreign(_) | Fault::Said { status: 500.., .. },
+                        RestError::ApiClient(_)
+                        | RestError::Foreign(_)
+                        | RestError::Said { status: 500.., .. },
                     ) => tokio::time::sleep(ACKNOWLEDGE_PAUSE).await,
                     Err(fault) => {
                         return tracing::debug!(id = %asked.id, %fault, "not acknowledged");
@@ -62,7 +71,7 @@ impl Discord {
         if tokio::time::timeout(ACKNOWLEDGE_WITHIN, telling).await.is_err() {
             tracing::warn!(id = %asked.id, "an interaction was not acknowledged in time");
         }
-        self.interactions.settle(&asked.id);
+        self.interactions.acknowledged(&asked.id);
     }
 
     /// Makes a reply the answer of the interaction that caused it; `None` where it is to be a message.
@@ -85,41 +94,60 @@ impl Discord {
         let path = format!("/webhooks/{}/{}/messages/@original", asked.application, asked.token);
         let route = Route { by: &asked.token, shared: false };
         let body = body(content);
-        match self.call(Method::PATCH, &path, route, Some(&body), PATIENCE).await {
+        match self.call(Method::PATCH, &path, route, payload(&body, content), PATIENCE).await {
             Ok(message) => sent_id(&message).map(Some),
             // Never acknowledged, taken away by its user, or too old.
-            Err(Fault::Said { status: 401 | 403 | 404, code, said }) => {
+            Err(RestError::Said { status: 401 | 403 | 404, code, said }) => {
                 tracing::debug!(id = %asked.id, code, said, "it takes no answer; sending a message");
-                self.interactions.update(&Asked { answers: false, ..asked });
+                self.interactions.update(&StoredInteraction { answers: false, ..asked });
                 Ok(None)
             }
             Err(fault) => Err(send_error(fault)),
         }
     }
 
+    /// Says something further to who gave a command or pressed a button; `None` where nobody did, or too long ago.
+    pub(crate) async fn follow_up(
+        &self,
+        delivery: &Delivery,
+        content: &Content,
+    ) -> Result<Option<SentId>, SendError> {
+        let Some(asked) = self.asked(&delivery.in_reply_to).await? else { return Ok(None) };
+        let path = format!("/webhooks/{}/{}", asked.application, asked.token);
+        let route = Route { by: &asked.token, shared: false };
+        let body = body(content);
+        let sent = self.call(Method::POST, &path, route, payload(&body, content), PATIENCE).await;
+        sent_id(&sent.map_err(send_error)?).map(Some)
+    }
+
     /// The interaction of that id, where its answer is still to be given.
-    async fn answerable(&self, id: &str) -> Result<Option<Asked>, SendError> {
+    async fn answerable(&self, id: &str) -> Result<Option<StoredInteraction>, SendError> {
+        Ok(self.asked(id).await?.filter(|asked| asked.answers))
+    }
+
+    /// The interaction of that id, while Discord takes answers to it.
+    async fn asked(&self, id: &str) -> Result<Option<StoredInteraction>, SendError> {
         let Some(made) = made_ms(id) else { return Ok(None) };
         if now_ms().saturating_sub(made) > millis(ANSWERABLE) {
             return Ok(None);
         }
-        let found = match self.interactions.find(id).await {
-            None if self.interactions.is_from_before(made) => self.read(id).await?,
-            found => found,
-        };
-        Ok(found.filter(|asked| asked.answers))
+        match self.interactions.find(id).await {
+            None if self.interactions.is_from_before(made) => self.read(id).await,
+            found => Ok(found),
+        }
     }
 
-    async fn read(&self, id: &str) -> Result<Option<Asked>, SendError> {
+    async fn read(&self, id: &str) -> Result<Option<StoredInteraction>, SendError> {
         let row = self.link()?.kept(&self.id, &row_of(id)).await.map_err(not_sent)?;
-        let asked: Option<Asked> = row.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let asked: Option<StoredInteraction> =
+            row.and_then(|bytes| serde_json::from_slice(&bytes).ok());
         if let Some(asked) = &asked {
             self.interactions.update(asked);
         }
         Ok(asked)
     }
 
-    async fn write(&self, asked: &Asked) -> Result<(), SendError> {
+    async fn write(&self, asked: &StoredInteraction) -> Result<(), SendError> {
         let kept = self.link()?.keep(&self.id, vec![asked.row()], ANSWERABLE).await;
         kept.map_err(not_sent)?;
         self.interactions.update(asked);
@@ -143,6 +171,8 @@ mod tests {
 
     #[test]
     fn m5_a_released_interaction_is_read_and_written() {
-        json::<Asked>(r#"{"id":"7","application":"4","token":"t","answers":true,"answer":"r"}"#);
+        json::<StoredInteraction>(
+            r#"{"id":"7","application":"4","token":"t","answers":true,"answer":"r"}"#,
+        );
     }
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use crate::provider::api_client::Answer;
+use crate::provider::api_client::ApiResponse;
 
 /// A wait that is asked for is kept to, up to this.
 const WAIT_MAX: Duration = Duration::from_secs(3_600);
@@ -49,7 +49,7 @@ impl Limits {
     pub(crate) fn learn(
         &self,
         route: &str,
-        answer: &Answer,
+        answer: &ApiResponse,
         said: &Value,
         now: Instant,
     ) -> Option<Duration> {
@@ -100,15 +100,15 @@ mod tests {
 
     use super::*;
 
-    fn answer(status: u16, headers: &[(&'static str, &'static str)], body: &str) -> Answer {
+    fn answer(status: u16, headers: &[(&'static str, &'static str)], body: &str) -> ApiResponse {
         let mut map = HeaderMap::new();
         for (name, value) in headers {
             map.insert(*name, HeaderValue::from_static(value));
         }
-        Answer { status, headers: map, body: Bytes::from(body.to_owned()) }
+        ApiResponse { status, headers: map, body: Bytes::from(body.to_owned()) }
     }
 
-    fn learn(limits: &Limits, route: &str, answer: &Answer, now: Instant) -> Option<Duration> {
+    fn learn(limits: &Limits, route: &str, answer: &ApiResponse, now: Instant) -> Option<Duration> {
         limits.learn(route, answer, &answer.json(), now)
     }
 

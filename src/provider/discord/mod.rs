@@ -37,6 +37,7 @@
 
 pub(crate) mod account;
 pub(crate) mod answerable;
+pub(crate) mod edit;
 pub(crate) mod event;
 pub(crate) mod gateway;
 pub(crate) mod interaction;
@@ -50,12 +51,15 @@ pub(crate) mod socket;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 
 use super::link::Link;
 use super::{
-    Capabilities, Closed, Delivery, Provider, ProviderError, SendError, SendLease, SentId, Webhook,
+    Capabilities, Closed, Delivery, FileError, Gesture, Pace, Provider, ProviderError, Rate,
+    SendError, SendLease, SentId, Webhook,
 };
-use crate::content::{Content, Platform};
+use crate::content::{Content, File, Platform};
+use crate::types::{ChatKey, Message};
 
 pub use account::{Discord, intents};
 
@@ -64,8 +68,16 @@ impl Discord {
     async fn send_any(&self, delivery: &Delivery, content: &Content) -> Result<SentId, SendError> {
         match self.answer(delivery, content).await? {
             Some(sent) => Ok(sent),
-            None => self.send_part(delivery, content).await,
+            None => self.send_or_follow_up(delivery, content).await,
         }
+    }
+
+    /// Whether files of Discord's are at this address; or where this bot's API is.
+    fn has_at(&self, url: &str) -> bool {
+        let host = |url: &str| Some(url.parse::<hyper::Uri>().ok()?.authority()?.to_string());
+        let Some(found) = host(url) else { return false };
+        let discord = [".discordapp.com", ".discordapp.net"].iter().any(|end| found.ends_with(end));
+        discord && url.starts_with("https://") || host(&self.base_url) == Some(found)
     }
 }
 
@@ -100,6 +112,38 @@ impl Provider for Discord {
         _lease: &SendLease,
     ) -> Result<SentId, SendError> {
         self.send_any(delivery, content).await
+    }
+
+    async fn edit(
+        &self,
+        delivery: &Delivery,
+        sent: &SentId,
+        content: Option<&Content>,
+    ) -> Result<Option<SentId>, SendError> {
+        self.edit_message(delivery, sent, content).await
+    }
+
+    async fn gesture(&self, message: &Message, gesture: &Gesture) -> Result<(), SendError> {
+        self.make_gesture(message, gesture).await
+    }
+
+    async fn load_file(
+        &self,
+        _chat: &ChatKey,
+        file: &File,
+        bytes_max: u64,
+    ) -> Result<Bytes, FileError> {
+        if !self.has_at(&file.id) {
+            let why = "its address is not one of Discord's".to_owned();
+            return Err(FileError::Gone { why });
+        }
+        self.client.load(&file.id, &[], bytes_max).await
+    }
+
+    fn pace(&self, _chat: &ChatKey) -> Pace {
+        // 50 calls a second are the limit of the whole bot, and not all are messages. Each channel's own is
+        // learnt from the answers.
+        Pace::default().all(Rate::per_second(45))
     }
 
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {

@@ -27,9 +27,9 @@ pub(crate) struct Identified {
 
 /// The last identify that is known here, and since when it is.
 #[derive(Debug, Default)]
-pub(crate) struct Seen(Option<(Identified, Instant)>);
+pub(crate) struct LastIdentify(Option<(Identified, Instant)>);
 
-impl Seen {
+impl LastIdentify {
     /// How long ago the last one was, at least: what the clocks say, or since it is known here.
     pub(crate) fn since(&mut self, last: Identified, now_ms: u64, now: Instant) -> Duration {
         let first = self.0.filter(|(seen, _)| *seen == last).map_or(now, |(_, first)| first);
@@ -83,7 +83,7 @@ mod tests {
     fn case_w14_identifies_are_paced_by_how_many_are_left() {
         let last = Identified { at_ms: 1_000_000 };
         let wait = |remaining, now_ms| {
-            let since = Seen::default().since(last, now_ms, Instant::now());
+            let since = LastIdentify::default().since(last, now_ms, Instant::now());
             left(remaining).wait(Some(since), SHORTEST)
         };
         assert_eq!(left(1).wait(None, SHORTEST), None);
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn case_w14_a_clock_that_is_behind_waits_one_pause_and_no_more() {
-        let (mut seen, began) = (Seen::default(), Instant::now());
+        let (mut seen, began) = (LastIdentify::default(), Instant::now());
         let last = Identified { at_ms: 600_000 };
         // Ten minutes behind whoever identified last; it asks again and again.
         let mut wait = |last, ms: u64| {

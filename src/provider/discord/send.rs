@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::content::{Bound, Button, Content, Kind, Platform, Unit};
+use crate::content::{Bound, Button, Content, Kind, MEDIA, Platform, Unit};
+use crate::provider::form::{Form, Payload};
 use crate::provider::format;
 
 /// How many buttons stand side by side.
@@ -16,6 +17,18 @@ pub(crate) fn platform() -> Platform {
         .native(&[Kind::Photo, Kind::Markup, Kind::Quote, Kind::Native])
         .buttons(25, Bound::new(80, Unit::Utf16))
         .links(25)
+        .files(&MEDIA, 10 << 20)
+}
+
+/// What a request carries: the message, with its file where it has one.
+pub(crate) fn payload<'a>(body: &'a Value, content: &Content) -> Payload<'a> {
+    match content.media.as_ref().and_then(|media| Some((media, media.bytes()?))) {
+        Some((media, bytes)) => {
+            let form = Form::new().text("payload_json", &body.to_string());
+            form.file("files[0]", media, bytes).into()
+        }
+        None => body.into(),
+    }
 }
 
 /// A message as it is sent. It pings nobody: what users write may be in it.

@@ -13,6 +13,7 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{self, Message};
 
 use crate::provider::encrypted::{self, Io};
+use crate::provider::json;
 
 /// The longest that connecting may take, and that the other side may take to read what is sent.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -23,7 +24,7 @@ const KEEPS_SESSION: u16 = 4_000;
 
 /// Why a connection failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Fault {
+pub(crate) enum SocketError {
     #[error("the gateway is at {0:?}, which is no address to connect to")]
     Address(String),
     #[error("the gateway is out of reach: {0}")]
@@ -36,7 +37,7 @@ pub(crate) enum Fault {
 
 /// What comes from the gateway.
 #[derive(Debug)]
-pub(crate) enum Said {
+pub(crate) enum Received {
     /// A payload.
     Payload(Value),
     /// Something that is none.
@@ -49,16 +50,18 @@ pub(crate) struct Socket {
     stream: WebSocketStream<Box<dyn Io>>,
 }
 
-async fn in_time<T, E: Into<Fault>>(doing: impl Future<Output = Result<T, E>>) -> Result<T, Fault> {
+async fn in_time<T, E: Into<SocketError>>(
+    doing: impl Future<Output = Result<T, E>>,
+) -> Result<T, SocketError> {
     match tokio::time::timeout(PATIENCE, doing).await {
         Ok(done) => done.map_err(Into::into),
-        Err(_elapsed) => Err(Fault::Silent),
+        Err(_elapsed) => Err(SocketError::Silent),
     }
 }
 
 impl Socket {
     /// Connects; in plain text only where that is allowed.
-    pub(crate) async fn open(url: &str, plain: bool) -> Result<Self, Fault> {
+    pub(crate) async fn open(url: &str, plain: bool) -> Result<Self, SocketError> {
         let url = format!("{}/?v=10&encoding=json", url.trim_end_matches('/'));
         let uri = url.parse::<Uri>().ok();
         let parts = uri.as_ref().and_then(|uri| {
@@ -71,7 +74,7 @@ impl Socket {
             let port = uri.port_u16().unwrap_or(if encrypted { 443 } else { 80 });
             Some((encrypted, host, port))
         });
-        let Some((encrypted, host, port)) = parts else { return Err(Fault::Address(url)) };
+        let Some((encrypted, host, port)) = parts else { return Err(SocketError::Address(url)) };
         let stream = in_time(async {
             let stream = TcpStream::connect((host, port)).await?;
             stream.set_nodelay(true)?;
@@ -88,18 +91,18 @@ impl Socket {
     }
 
     /// What comes next. Nothing is lost where the caller does not wait for it to the end.
-    pub(crate) async fn next(&mut self) -> Result<Said, Fault> {
+    pub(crate) async fn next(&mut self) -> Result<Received, SocketError> {
         loop {
             return match self.stream.next().await {
-                Some(Ok(Message::Text(text))) => Ok(match serde_json::from_str(&text) {
-                    Ok(payload) => Said::Payload(payload),
-                    Err(_) => Said::Foreign,
+                Some(Ok(Message::Text(text))) => Ok(match json::read(text.as_bytes()) {
+                    Ok(payload) => Received::Payload(payload),
+                    Err(_) => Received::Foreign,
                 }),
                 Some(Ok(Message::Close(frame))) => {
-                    Ok(Said::Closed(frame.map(|frame| frame.code.into())))
+                    Ok(Received::Closed(frame.map(|frame| frame.code.into())))
                 }
-                None => Ok(Said::Closed(None)),
-                Some(Ok(Message::Binary(_))) => Ok(Said::Foreign),
+                None => Ok(Received::Closed(None)),
+                Some(Ok(Message::Binary(_))) => Ok(Received::Foreign),
                 // Answered by the library.
                 Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => continue,
                 Some(Err(error)) => Err(Box::new(error).into()),
@@ -108,11 +111,11 @@ impl Socket {
     }
 
     /// What comes first, which does not take long.
-    pub(crate) async fn first(&mut self) -> Result<Said, Fault> {
+    pub(crate) async fn first(&mut self) -> Result<Received, SocketError> {
         in_time(self.next()).await
     }
 
-    pub(crate) async fn send(&mut self, payload: &Value) -> Result<(), Fault> {
+    pub(crate) async fn send(&mut self, payload: &Value) -> Result<(), SocketError> {
         let message = Message::text(payload.to_string());
         in_time(async { self.stream.send(message).await.map_err(Box::new) }).await
     }

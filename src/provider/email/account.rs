@@ -7,8 +7,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use lettre::Address;
 use parking_lot::Mutex;
 
+use super::files;
 use super::identity::{Identity, identity};
-use super::said::{Read, Said};
+use super::incoming::{IncomingMail, Parsed};
 use super::server::Server;
 use super::thread::{Bound, Rows};
 use crate::provider::DeliverError;
@@ -20,6 +21,8 @@ use crate::types::ChatKey;
 pub(crate) const OWN_IDS: &str = "botmesh-";
 /// The longest wait for an answer while reading, unless said otherwise.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a mail that is handed in waits for a bot that is starting.
+const START_MAX: Duration = Duration::from_secs(5);
 /// Idling is ended and begun anew this often, unless said otherwise.
 const PROBE: Duration = Duration::from_secs(240);
 /// A server may end a session that idles for half an hour (RFC 2177).
@@ -104,7 +107,7 @@ impl Email {
             probe: PROBE,
             patience: None,
             bytes_max: 10 * 1024 * 1024,
-            bound: Bound { most: 3, within: Duration::from_secs(120) },
+            bound: Bound { most: 10, within: Duration::from_secs(120) },
             link: Arc::default(),
         })
     }
@@ -179,7 +182,7 @@ impl Email {
         self
     }
 
-    /// How many mails of one correspondent within how long make turns (default 3 in two minutes, by
+    /// How many mails of one correspondent within how long make turns (default 10 in two minutes, by
     /// when they arrived): more are taken for those of a program that answers replies, passed by and
     /// told of as an error. In a day it is at most 100, or as many as this.
     #[must_use]
@@ -197,11 +200,21 @@ impl Email {
     /// all of it, header and text. After `Ok` it is journaled; after an error it is to be handed in
     /// again, but for [`DeliverError::Invalid`].
     pub async fn ingest(&self, raw: &[u8]) -> Result<Ingested, DeliverError> {
-        let link = self.link.lock().clone();
-        let link = link.ok_or_else(|| DeliverError::Unavailable {
-            why: "the bot has not started".to_owned(),
-            retry_after: Duration::from_secs(1),
-        })?;
+        let until = tokio::time::Instant::now() + START_MAX;
+        let link = loop {
+            let link = self.link.lock().clone();
+            match link {
+                Some(link) => break link,
+                // It may have been told to start a moment ago.
+                None if tokio::time::Instant::now() < until => {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+                None => {
+                    let (why, retry_after) = ("the bot has not started", Duration::from_secs(1));
+                    return Err(DeliverError::Unavailable { why: why.to_owned(), retry_after });
+                }
+            }
+        };
         let id = match identity(raw, raw.len()) {
             Identity::Named(id) => id,
             // There is no mailbox to count its equals in: the same bytes are the same mail.
@@ -212,12 +225,12 @@ impl Email {
             return Err(DeliverError::Invalid { id, why });
         }
         let said = match self.read(&id, raw) {
-            Read::Said(said) => said,
-            Read::Silent(kind) => {
+            Parsed::IncomingMail(said) => said,
+            Parsed::Silent(kind) => {
                 link.notice(&self.id, Notice::Unknown { kind: kind.to_owned() });
                 return Ok(Ingested::Silent { kind: kind.to_owned() });
             }
-            Read::Bad(why) => return Err(DeliverError::Invalid { id, why }),
+            Parsed::Bad(why) => return Err(DeliverError::Invalid { id, why }),
         };
         let mut rows = Rows::new(&link, &self.id);
         if !rows.note(&said, now_ms(), self.bound).await? {
@@ -225,14 +238,15 @@ impl Email {
             return Ok(Ingested::Silent { kind: "mail loop".to_owned() });
         }
         rows.keep().await?;
-        let delivered = link.deliver(vec![said.message]).await?;
+        let message = files::kept(&link, *said).await?;
+        let delivered = link.deliver(vec![message]).await?;
         match delivered.first() {
             Some(delivered) if delivered.duplicate => Ok(Ingested::Duplicate),
             _ => Ok(Ingested::Taken),
         }
     }
 
-    pub(crate) fn looped(&self, at: String, said: &Said) -> BadItem {
+    pub(crate) fn looped(&self, at: String, said: &IncomingMail) -> BadItem {
         let Bound { most, within } = self.bound;
         let from = &said.message.chat.chat;
         let why = format!(

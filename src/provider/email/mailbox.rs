@@ -10,22 +10,26 @@ use std::time::Duration;
 use async_imap::error::Error as ImapError;
 use async_imap::imap_proto::{AttributeValue, MailboxDatum, Response, Status};
 use async_imap::types::UnsolicitedResponse;
-use async_imap::{Client, Session};
+use async_imap::{Authenticator, Client, Session};
 
 use super::identity::HEAD_BYTES;
-use super::server::{Security, Server};
+use super::mailbox_name::encoded;
+use super::server::{BoxError, Login, Security, Server};
 use crate::provider::encrypted::Io;
 
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Between two looks, where the server does not tell by itself.
 const LOOK_EVERY: Duration = Duration::from_secs(20);
 
 /// Why a session ended.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Fault {
+pub(crate) enum MailboxError {
     #[error("{what}: no answer within {patience:?}")]
     Silent { what: &'static str, patience: Duration },
     #[error("not connected: {0}")]
     Connect(#[from] std::io::Error),
+    #[error("there is no access token: {0}")]
+    Token(#[from] BoxError),
     #[error("the login was refused: {0}")]
     Login(ImapError),
     #[error("{0}")]
@@ -40,11 +44,16 @@ pub(crate) enum Fault {
     Journal(String),
 }
 
-impl Fault {
+impl MailboxError {
     /// Whether the account is no longer one, as far as the server says.
     pub(crate) fn is_unlinked(&self) -> bool {
+        /// What a server says that will let it in later (RFC 5530 and usage). Any other refusal is taken for
+        /// one of the account: tried on and on, it would be locked.
+        const PASSES: [&str; 7] =
+            ["UNAVAILABLE", "INUSE", "[LIMIT]", "SERVERBUG", "TEMPORAR", "TRY AGAIN", "TOO MANY"];
         let Self::Login(ImapError::No(said)) = self else { return false };
-        said.to_ascii_uppercase().contains("AUTHENTICATIONFAILED")
+        let said = said.to_ascii_uppercase();
+        !PASSES.iter().any(|passes| said.contains(passes))
     }
 }
 
@@ -73,14 +82,25 @@ pub(crate) struct Mailbox {
     came: bool,
 }
 
-async fn within<T, E: Into<Fault>>(
+/// What is said at a login by token: the token, and nothing to the error that a refusal is told by.
+struct Bearer(Option<String>);
+
+impl Authenticator for Bearer {
+    type Response = String;
+
+    fn process(&mut self, _challenge: &[u8]) -> String {
+        self.0.take().unwrap_or_default()
+    }
+}
+
+async fn within<T, E: Into<MailboxError>>(
     patience: Duration,
     what: &'static str,
     step: impl Future<Output = Result<T, E>>,
-) -> Result<T, Fault> {
+) -> Result<T, MailboxError> {
     match tokio::time::timeout(patience, step).await {
         Ok(done) => done.map_err(Into::into),
-        Err(_elapsed) => Err(Fault::Silent { what, patience }),
+        Err(_elapsed) => Err(MailboxError::Silent { what, patience }),
     }
 }
 
@@ -100,11 +120,11 @@ impl Mailbox {
         server: &Server,
         name: &str,
         patience: Duration,
-    ) -> Result<Self, Fault> {
+    ) -> Result<Self, MailboxError> {
         let stream = within(patience, "connecting", server.connect()).await?;
         let mut client = Client::new(stream);
         let greeting = within(patience, "the greeting", client.read_response()).await?;
-        greeting.ok_or(Fault::Goodbye)?;
+        greeting.ok_or(MailboxError::Goodbye)?;
         if server.security == Security::StartTls {
             let asked = client.run_command_and_check_ok("STARTTLS", None);
             within(patience, "STARTTLS", asked).await?;
@@ -112,18 +132,42 @@ impl Mailbox {
             let stream = within(patience, "the TLS handshake", server.encrypt(plain)).await?;
             client = Client::new(stream);
         }
-        let (user, password) = match &server.login {
-            Some((user, password)) => (user.as_str(), &**password),
-            None => ("", ""),
+        let session = match &server.login {
+            Some((user, Login::Token(token))) => {
+                let token = within(patience, "the access token", token()).await?;
+                let answers = Bearer(Some(format!("user={user}\x01auth=Bearer {token}\x01\x01")));
+                let login = client.authenticate("XOAUTH2", answers);
+                within(patience, "the login", async { login.await.map_err(|(error, _)| error) })
+                    .await
+            }
+            login => {
+                let (user, password) = match login {
+                    Some((user, Login::Password(password))) => (user.as_str(), &**password),
+                    _ => ("", ""),
+                };
+                let login = client.login(user, password);
+                within(patience, "the login", async { login.await.map_err(|(error, _)| error) })
+                    .await
+            }
         };
-        let login = async { client.login(user, password).await.map_err(|(error, _)| error) };
-        let mut session = match within(patience, "the login", login).await {
-            Err(Fault::Imap(error @ ImapError::No(_))) => return Err(Fault::Login(error)),
+        let mut session = match session {
+            Err(MailboxError::Imap(error @ ImapError::No(_))) => {
+                return Err(MailboxError::Login(error));
+            }
             session => session?,
         };
         let can = within(patience, "its capabilities", session.capabilities()).await?;
-        let opened = within(patience, "opening the mailbox", session.examine(name)).await?;
-        let validity = opened.uid_validity.ok_or_else(|| Fault::NoUids(name.to_owned()))?;
+        if can.has_str("ID") {
+            // Some let in only programs that say who they are.
+            let named = session.id([("name", Some("botmesh")), ("version", Some(VERSION))]);
+            match within(patience, "ID", named).await {
+                Err(MailboxError::Imap(ImapError::No(_) | ImapError::Bad(_))) | Ok(_) => {}
+                Err(fault) => return Err(fault),
+            }
+        }
+        let called = encoded(name);
+        let opened = within(patience, "opening the mailbox", session.examine(called)).await?;
+        let validity = opened.uid_validity.ok_or_else(|| MailboxError::NoUids(name.to_owned()))?;
         let mut mailbox = Self {
             session: Some(session),
             patience,
@@ -141,12 +185,12 @@ impl Mailbox {
         Ok(mailbox)
     }
 
-    fn session(&mut self) -> Result<&mut Session<Box<dyn Io>>, Fault> {
-        self.session.as_mut().ok_or(Fault::Goodbye)
+    fn session(&mut self) -> Result<&mut Session<Box<dyn Io>>, MailboxError> {
+        self.session.as_mut().ok_or(MailboxError::Goodbye)
     }
 
     /// What has that UID or a greater one, by UID.
-    pub(crate) async fn list(&mut self, from: u32) -> Result<Vec<Listed>, Fault> {
+    pub(crate) async fn list(&mut self, from: u32) -> Result<Vec<Listed>, MailboxError> {
         self.came = false;
         let session = self.session()?;
         news(|| session.unsolicited_responses.try_recv().ok());
@@ -158,7 +202,7 @@ impl Mailbox {
     }
 
     /// The last mails, so many at most, with their beginnings.
-    pub(crate) async fn last(&mut self, most: u32) -> Result<Vec<Listed>, Fault> {
+    pub(crate) async fn last(&mut self, most: u32) -> Result<Vec<Listed>, MailboxError> {
         if self.exists == 0 {
             return Ok(Vec::new());
         }
@@ -173,7 +217,7 @@ impl Mailbox {
     pub(crate) async fn fetch(
         &mut self,
         uids: impl Iterator<Item = u32>,
-    ) -> Result<HashMap<u32, Vec<u8>>, Fault> {
+    ) -> Result<HashMap<u32, Vec<u8>>, MailboxError> {
         let mut set = String::new();
         for uid in uids {
             // Writing to a string does not fail.
@@ -189,20 +233,20 @@ impl Mailbox {
     /// What the server tells of mails, by UID, where it told it to the end. (The client's own call
     /// takes a refusal, and a connection that ended, for the end of the list; mail that is not in it
     /// would be passed by as deleted.)
-    async fn fetched(&mut self, command: &str) -> Result<Vec<Listed>, Fault> {
+    async fn fetched(&mut self, command: &str) -> Result<Vec<Listed>, MailboxError> {
         let patience = self.patience;
         let session = self.session()?;
         let tag = within(patience, "FETCH", session.run_command(command)).await?;
         let (mut found, mut came) = (Vec::new(), false);
         loop {
             let said = within(patience, "FETCH", session.read_response()).await?;
-            let said = said.ok_or(Fault::Goodbye)?;
+            let said = said.ok_or(MailboxError::Goodbye)?;
             match said.parsed() {
                 Response::Fetch(_, attributes) => found.extend(listed(attributes)),
                 Response::MailboxData(MailboxDatum::Exists(_)) => came = true,
                 Response::Done { tag: of, status, outcome } if *of == tag => {
                     if *status != Status::Ok {
-                        return Err(Fault::Refused(format!("{status:?} {outcome:?}")));
+                        return Err(MailboxError::Refused(format!("{status:?} {outcome:?}")));
                     }
                     break;
                 }
@@ -217,13 +261,13 @@ impl Mailbox {
 
     /// Waits until something may have come, or so long. The server has to answer after it either
     /// way, so one that fell silent is noticed.
-    pub(crate) async fn wait(&mut self, probe: Duration) -> Result<(), Fault> {
+    pub(crate) async fn wait(&mut self, probe: Duration) -> Result<(), MailboxError> {
         let patience = self.patience;
         if !self.can_idle {
             tokio::time::sleep(probe.min(LOOK_EVERY)).await;
             return within(patience, "NOOP", self.session()?.noop()).await;
         }
-        let session = self.session.take().ok_or(Fault::Goodbye)?;
+        let session = self.session.take().ok_or(MailboxError::Goodbye)?;
         let unsolicited = session.unsolicited_responses.clone();
         let mut idle = session.idle();
         within(patience, "IDLE", idle.init()).await?;
@@ -265,6 +309,52 @@ fn instant(date: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::super::server::Server;
+    use super::Mailbox;
+
+    /// 163.com and 126.com open no mailbox for a program that did not say its name.
+    #[tokio::test]
+    async fn p1_me9_a_server_that_asks_who_reads_is_told() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let served = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let (from, mut to) = stream.split();
+            let (mut lines, mut named) = (BufReader::new(from).lines(), false);
+            to.write_all(b"* OK ready\r\n").await.unwrap();
+            while let Some(line) = lines.next_line().await.unwrap() {
+                let (tag, asked) = line.split_once(' ').unwrap();
+                let (told, end) = match asked.split(' ').next().unwrap() {
+                    "CAPABILITY" => ("* CAPABILITY IMAP4rev1 ID\r\n", "OK done"),
+                    "ID" => {
+                        named = asked.contains("\"name\" \"botmesh\"");
+                        ("* ID NIL\r\n", "OK done")
+                    }
+                    "EXAMINE" if !named => ("", "NO EXAMINE Unsafe Login"),
+                    "EXAMINE" => (
+                        "* 0 EXISTS\r\n* OK [UIDVALIDITY 7] ok\r\n* OK [UIDNEXT 1] ok\r\n",
+                        "OK done",
+                    ),
+                    _ => ("", "OK done"),
+                };
+                to.write_all(format!("{told}{tag} {end}\r\n").as_bytes()).await.unwrap();
+                if asked.starts_with("EXAMINE") {
+                    return asked.to_owned();
+                }
+            }
+            unreachable!("a mailbox is opened")
+        });
+        let server = Server::plain("127.0.0.1", port).login("shop", "secret");
+        let opened = Mailbox::open(&server, "Entwürfe", Duration::from_secs(30)).await.unwrap();
+        assert_eq!((opened.validity, opened.uid_next), (7, 1));
+        assert_eq!(served.await.unwrap(), "EXAMINE \"Entw&APw-rfe\"");
+    }
+
     #[test]
     fn d5_when_a_mail_arrived_is_read_off_the_list() {
         let at = |date| super::instant(date);

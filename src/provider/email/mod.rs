@@ -28,12 +28,15 @@
 
 pub(crate) mod account;
 pub(crate) mod automatic;
+pub(crate) mod files;
+pub(crate) mod html;
 pub(crate) mod identity;
+pub(crate) mod incoming;
 pub(crate) mod mailbox;
+pub(crate) mod mailbox_name;
 pub(crate) mod poll;
 pub(crate) mod quoted;
 pub(crate) mod read;
-pub(crate) mod said;
 pub(crate) mod send;
 pub(crate) mod server;
 pub(crate) mod thread;
@@ -42,12 +45,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 
 use super::link::Link;
 use super::{
-    Capabilities, Closed, Delivery, Provider, ProviderError, SendError, SendLease, SentId, Webhook,
+    Capabilities, Closed, Delivery, FileError, Provider, ProviderError, SendError, SendLease,
+    SentId, Webhook,
 };
-use crate::content::{Content, Kind, Platform};
+use crate::content::{Content, File, Kind, MEDIA, Platform};
+use crate::types::ChatKey;
 
 pub use account::{AddressError, Email, Ingested};
 pub use server::Server;
@@ -79,7 +85,8 @@ impl Provider for Email {
     }
 
     fn platform(&self) -> Platform {
-        Platform::text_only("email").native(&[Kind::Markup])
+        // A third more on the way; most servers take 25 MB.
+        Platform::text_only("email").native(&[Kind::Markup]).files(&MEDIA, 18 << 20)
     }
 
     async fn send_content(
@@ -89,6 +96,15 @@ impl Provider for Email {
         _lease: &SendLease,
     ) -> Result<SentId, SendError> {
         self.send_reply(delivery, content).await
+    }
+
+    async fn load_file(
+        &self,
+        _chat: &ChatKey,
+        file: &File,
+        bytes_max: u64,
+    ) -> Result<Bytes, FileError> {
+        self.load(file, bytes_max).await
     }
 
     fn send_timeout(&self) -> Duration {

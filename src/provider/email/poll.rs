@@ -11,10 +11,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::account::Email;
+use super::files;
 use super::identity::{HEAD_BYTES, Identity, identity, mark};
-use super::mailbox::{Fault, Listed, Mailbox};
+use super::incoming::Parsed;
+use super::mailbox::{Listed, Mailbox, MailboxError};
 use super::read::TEXT_BYTES_MAX;
-use super::said::Read;
 use super::thread::Rows;
 use crate::provider::batch::{BadItem, Batch};
 use crate::provider::link::Link;
@@ -57,14 +58,14 @@ pub(crate) struct Reader<'a> {
 
 /// Why a session is over.
 enum End {
-    Fault(Fault),
+    MailboxError(MailboxError),
     Closed(Closed),
     Failed(ProviderError),
 }
 
-impl From<Fault> for End {
-    fn from(fault: Fault) -> Self {
-        Self::Fault(fault)
+impl From<MailboxError> for End {
+    fn from(fault: MailboxError) -> Self {
+        Self::MailboxError(fault)
     }
 }
 
@@ -84,7 +85,7 @@ impl Reader<'_> {
             match self.session(&mut trouble).await {
                 Err(End::Closed(closed)) => return Ok(closed),
                 Err(End::Failed(error)) => return Err(error),
-                Err(End::Fault(fault)) => {
+                Err(End::MailboxError(fault)) => {
                     self.connected(false);
                     tracing::warn!(provider = %self.email.id, %fault, "the mailbox is out of reach");
                     if fault.is_unlinked() {
@@ -226,12 +227,14 @@ impl Reader<'_> {
                 continue;
             }
             match email.read(&id, raw) {
-                Read::Said(said) => match rows.note(&said, mail.at_ms, email.bound).await? {
-                    true => batch.messages.push(said.message),
-                    false => batch.bad.push(email.looped(at(), &said)),
-                },
-                Read::Silent(kind) => batch.unknown.push(kind.to_owned()),
-                Read::Bad(why) => batch.bad.push(BadItem { at: at(), why }),
+                Parsed::IncomingMail(said) => {
+                    match rows.note(&said, mail.at_ms, email.bound).await? {
+                        true => batch.messages.push(files::kept(&self.link, *said).await?),
+                        false => batch.bad.push(email.looped(at(), &said)),
+                    }
+                }
+                Parsed::Silent(kind) => batch.unknown.push(kind.to_owned()),
+                Parsed::Bad(why) => batch.bad.push(BadItem { at: at(), why }),
             }
         }
         if !next.is_rebuilt(next.uid.saturating_add(1)) {
@@ -274,7 +277,7 @@ impl Reader<'_> {
     fn refused(&self, error: DeliverError) -> End {
         match error {
             DeliverError::Deposed => End::Closed(Closed::ByPeer),
-            DeliverError::Unavailable { why, .. } => End::Fault(Fault::Journal(why)),
+            DeliverError::Unavailable { why, .. } => End::MailboxError(MailboxError::Journal(why)),
             error => End::Failed(self.fault(error.to_string())),
         }
     }

@@ -3,15 +3,17 @@
 //! A mail is what its sender's program made of it, right or wrong. Its parser takes everything; what
 //! is refused here is what nobody could answer: no author, or more than one.
 
+use bytes::Bytes;
 use lettre::Address;
-use mail_parser::decoders::html::html_to_text;
-use mail_parser::{HeaderName, HeaderValue, Message as Mail, MessageParser, MimeHeaders, PartType};
+use mail_parser::{
+    HeaderName, HeaderValue, Message as Mail, MessageParser, MessagePart, MimeHeaders, PartType,
+};
 use serde_json::json;
 
 use super::account::Email;
 use super::identity::is_plain;
-use super::said::{Read, Said};
-use super::{automatic, quoted};
+use super::incoming::{IncomingMail, Parsed};
+use super::{automatic, html, quoted};
 use crate::types::{ChatKey, Message};
 
 /// The longest text that is taken; the rest is cut, and `extra.cut` says so.
@@ -27,24 +29,24 @@ const REFERENCES_MAX: usize = 10;
 
 impl Email {
     /// Reads a mail that is known by `id`.
-    pub(crate) fn read(&self, id: &str, raw: &[u8]) -> Read {
+    pub(crate) fn read(&self, id: &str, raw: &[u8]) -> Parsed {
         let Some(mail) = MessageParser::default().parse(raw) else {
-            return Read::Bad("it has no header".to_owned());
+            return Parsed::Bad("it has no header".to_owned());
         };
         let from = match author(&mail) {
             Ok(from) => from,
             // A bounce need not have one.
             Err(why) => {
                 let kind = automatic::automatic(mail.headers_raw(), "", &content_type(&mail));
-                return kind.map_or_else(|| Read::Bad(why.to_owned()), Read::Silent);
+                return kind.map_or_else(|| Parsed::Bad(why.to_owned()), Parsed::Silent);
             }
         };
         if self.is_own(&from) || self.is_own_id(id) {
-            return Read::Silent("own mail");
+            return Parsed::Silent("own mail");
         }
         let kind = automatic::automatic(mail.headers_raw(), &from, &content_type(&mail));
         if let Some(kind) = kind {
-            return Read::Silent(kind);
+            return Parsed::Silent(kind);
         }
         let subject = line(mail.subject().unwrap_or_default());
         let replied = ids(mail.in_reply_to());
@@ -58,7 +60,15 @@ impl Email {
         let message = self.message(id, from, &mail, &subject, replied.first());
         let message_id = mail.message_id().filter(|named| *named == id && is_plain(id));
         let message_id = message_id.map(str::to_owned);
-        Read::Said(Box::new(Said { message, message_id, references, subject }))
+        let attached = mail.attachments().take(ATTACHMENTS_MAX);
+        let files = attached.map(|part| Bytes::copy_from_slice(part.contents())).collect();
+        Parsed::IncomingMail(Box::new(IncomingMail {
+            message,
+            message_id,
+            references,
+            subject,
+            files,
+        }))
     }
 
     fn message(
@@ -69,8 +79,7 @@ impl Email {
         subject: &str,
         in_reply_to: Option<&String>,
     ) -> Message {
-        let bodies = (0..mail.text_body_count()).filter_map(|n| mail.body_text(n));
-        let bodies: Vec<String> = bodies.map(|text| text.trim().to_owned()).collect();
+        let bodies: Vec<String> = mail.text_bodies().filter_map(text_of).collect();
         let mut whole = bodies.join("\n");
         if whole.is_empty() {
             whole = unclosed(mail).unwrap_or_default();
@@ -120,11 +129,15 @@ fn unclosed(mail: &Mail<'_>) -> Option<String> {
         part.attachment_name().is_none()
             && !part.content_disposition().is_some_and(|kind| kind.is_attachment())
     });
-    parts.find_map(|part| match &part.body {
+    parts.find_map(text_of)
+}
+
+fn text_of(part: &MessagePart<'_>) -> Option<String> {
+    match &part.body {
         PartType::Text(text) => Some(text.trim().to_owned()),
-        PartType::Html(html) => Some(html_to_text(html).trim().to_owned()),
+        PartType::Html(html) => Some(html::to_text(html).trim().to_owned()),
         _ => None,
-    })
+    }
 }
 
 /// Who wrote it, in lower case.

@@ -9,8 +9,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use lettre::message::header::{HeaderName, HeaderValue};
-use lettre::message::{Mailbox, MultiPart, SinglePart};
+use lettre::message::header::{ContentType, HeaderName, HeaderValue};
+use lettre::message::{Attachment, Mailbox, MultiPart, SinglePart};
 use lettre::transport::smtp::Error as SmtpError;
 use lettre::transport::smtp::authentication::{Credentials, Mechanism};
 use lettre::transport::smtp::client::AsyncSmtpConnection;
@@ -21,7 +21,7 @@ use lettre::{Address, Message};
 
 use super::account::{Email, OWN_IDS, PATIENCE};
 use super::identity::digest;
-use super::server::{Security, Server};
+use super::server::{Login, Security, Server};
 use super::thread::{Answerable, Thread, load};
 use crate::content::Content;
 use crate::provider::{DeliverError, Delivery, SendError, SentId, format};
@@ -32,9 +32,10 @@ const ANSWER_MAX: Duration = Duration::from_secs(5 * 60);
 const VERDICT_MAX: Duration = Duration::from_secs((3 + 10) * 60);
 /// Commands before the text: its greeting, TLS, a login, from whom, to whom, and that text comes.
 const ANSWERS: u32 = 6;
-/// When a server that said "later" is asked again: those that put off what they do not know want
-/// minutes, and those that are busy want seconds.
+/// When a server that is busy is asked again.
 const LATER: Duration = Duration::from_secs(30);
+/// When a server that has taken all it takes in a day is asked again.
+const DAILY: Duration = Duration::from_secs(3_600);
 
 const MECHANISMS: [Mechanism; 2] = [Mechanism::Plain, Mechanism::Login];
 
@@ -115,13 +116,24 @@ impl Email {
             let name = HeaderName::new_from_ascii_str(name);
             mail = mail.raw_header(HeaderValue::new(name, value.to_owned()));
         }
-        let mail = match content.runs.is_empty() {
-            true => mail.singlepart(SinglePart::plain(content.text.clone())),
-            // Who reads no HTML reads where links lead.
-            false => {
-                let html = format::html(&content.runs);
-                mail.multipart(MultiPart::alternative_plain_html(content.to_text(), html))
+        let plain = || SinglePart::plain(content.text.clone());
+        // Who reads no HTML reads where links lead.
+        let both = || {
+            let text = Content { media: None, ..content.clone() }.to_text();
+            MultiPart::alternative_plain_html(text, format::html(&content.runs))
+        };
+        let marked = content.runs.iter().any(|run| !run.is_plain());
+        let mail = match content.media.as_ref().and_then(|one| Some((one, one.bytes()?))) {
+            Some((media, bytes)) => {
+                let kind = ContentType::parse(media.mime());
+                let kind = kind.map_err(|error| SendError::Refused { why: error.to_string() })?;
+                let file = Attachment::new(media.file_name()).body(bytes.to_vec(), kind);
+                let text = MultiPart::mixed();
+                let text = if marked { text.multipart(both()) } else { text.singlepart(plain()) };
+                mail.multipart(text.singlepart(file))
             }
+            None if marked => mail.multipart(both()),
+            None => mail.singlepart(plain()),
         };
         let mail = mail.map_err(|error| SendError::Refused { why: error.to_string() })?;
         Ok(mail.formatted())
@@ -194,9 +206,18 @@ impl Email {
             let parameters = server.parameters().map_err(hello)?;
             self.answer(Stage::Hello, connection.starttls(parameters, &name)).await?;
         }
-        if let Some((user, password)) = &server.login {
-            let credentials = Credentials::new(user.clone(), password.to_string());
-            self.answer(Stage::Hello, connection.auth(&MECHANISMS, &credentials)).await?;
+        if let Some((user, login)) = &server.login {
+            let (secret, mechanisms) = match login {
+                Login::Password(password) => (password.to_string(), &MECHANISMS[..]),
+                Login::Token(token) => {
+                    let token = tokio::time::timeout(self.answer_max(), token()).await;
+                    let token = token.map_err(|_| not_found("no access token came".to_owned()))?;
+                    let why = |error| not_found(format!("there is no access token: {error}"));
+                    (token.map_err(why)?, &[Mechanism::Xoauth2][..])
+                }
+            };
+            let credentials = Credentials::new(user.clone(), secret);
+            self.answer(Stage::Hello, connection.auth(mechanisms, &credentials)).await?;
         }
         let mut with = Vec::new();
         if !AsRef::<str>::as_ref(&to).is_ascii() {
@@ -234,10 +255,19 @@ fn failed(error: &SmtpError, stage: Stage) -> SendError {
     if let Some(cause) = std::error::Error::source(error) {
         why = format!("{why}: {cause}");
     }
+    // Gmail's limit of a day: a 5xx that passes.
+    if why.split_whitespace().any(|word| word == "5.4.5") {
+        return SendError::RateLimited { retry_after: DAILY };
+    }
     match error.status().map(u16::from) {
+        // A full mailbox, or a domain that nobody has: it may pass, and no other mail waits for it.
+        Some(450 | 452) => SendError::Transport { why },
         Some(400..500) => SendError::RateLimited { retry_after: LATER },
         // It will not have this bot: a password that somebody has to renew.
-        Some(530 | 534 | 535 | 538) => SendError::Transport { why },
+        Some(530 | 534 | 535 | 538) => {
+            let why = format!("{why}; the server does not take this login, renew it");
+            SendError::Misconfigured { why }
+        }
         Some(_) if stage != Stage::Hello => SendError::Refused { why },
         Some(_) => SendError::Transport { why },
         None if stage == Stage::Text => SendError::OutcomeUnknown { why },

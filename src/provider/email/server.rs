@@ -1,6 +1,7 @@
 //! Where a mail server is, and how it is talked to.
 
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -20,6 +21,18 @@ pub(crate) enum Security {
     Plain,
 }
 
+/// Why there is no token.
+pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
+type Token = Pin<Box<dyn Future<Output = Result<String, BoxError>> + Send>>;
+
+/// What shows that somebody is who he says.
+#[derive(Clone)]
+pub(crate) enum Login {
+    Password(Arc<str>),
+    /// OAuth2: a token lives about an hour, so each login asks for one.
+    Token(Arc<dyn Fn() -> Token + Send + Sync>),
+}
+
 /// A mail server, for reading ([`Email::imap`](super::account::Email::imap)) or for sending
 /// ([`Email::smtp`](super::account::Email::smtp)). Cheap to clone.
 #[derive(Clone)]
@@ -29,7 +42,7 @@ pub struct Server {
     pub(crate) security: Security,
     /// Plain text is spoken to other machines, too.
     insecure: bool,
-    pub(crate) login: Option<(String, Arc<str>)>,
+    pub(crate) login: Option<(String, Login)>,
     /// Certificates that are believed besides those of the public authorities, as DER.
     roots: Vec<Vec<u8>>,
 }
@@ -66,7 +79,27 @@ impl Server {
     /// Who logs in.
     #[must_use]
     pub fn login(mut self, user: impl Into<String>, password: impl Into<Arc<str>>) -> Self {
-        self.login = Some((user.into(), password.into()));
+        self.login = Some((user.into(), Login::Password(password.into())));
+        self
+    }
+
+    /// Who logs in by OAuth2 (`XOAUTH2`), as Exchange Online and Gmail want it. The function gives an access token
+    /// that is valid now; it is called at each login, so it should keep one until it ends.
+    ///
+    /// ```no_run
+    /// # async fn fresh_token() -> Result<String, std::io::Error> { Ok(String::new()) }
+    /// use botmesh::provider::email::Server;
+    /// let imap = Server::tls("outlook.office365.com", 993)
+    ///     .login_with("shop@example.org", || async { Ok(fresh_token().await?) });
+    /// ```
+    #[must_use]
+    pub fn login_with<F, Fut>(mut self, user: impl Into<String>, token: F) -> Self
+    where
+        F: Fn() -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<String, BoxError>> + Send + 'static,
+    {
+        let token = Arc::new(move || Box::pin(token()) as Token);
+        self.login = Some((user.into(), Login::Token(token)));
         self
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::identity::{digest, mark};
-use super::said::Said;
+use super::incoming::IncomingMail;
 use crate::provider::DeliverError;
 use crate::provider::link::Link;
 
@@ -63,7 +63,7 @@ impl Thread {
     }
 
     /// Notes a mail that arrived then; `false` where it is one too many.
-    fn note(&mut self, said: &Said, at_ms: u64, bound: Bound) -> bool {
+    fn note(&mut self, said: &IncomingMail, at_ms: u64, bound: Bound) -> bool {
         let mark = mark(&said.message.id);
         if self.rounds.iter().any(|round| round.0 == mark) {
             return true;
@@ -134,7 +134,7 @@ impl<'a> Rows<'a> {
     /// Notes a mail; `false` where it is one too many of its correspondent's.
     pub(crate) async fn note(
         &mut self,
-        said: &Said,
+        said: &IncomingMail,
         at_ms: u64,
         bound: Bound,
     ) -> Result<bool, DeliverError> {
@@ -192,13 +192,24 @@ pub(crate) async fn load<T: Default + for<'de> Deserialize<'de>>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::provider::email::Email;
     use crate::types::ChatKey;
     use crate::types::Message;
 
-    fn said(id: &str) -> Said {
+    fn said(id: &str) -> IncomingMail {
         let message = Message::text(id, ChatKey::new("mail", "ann@a.example"), "hi");
         let message_id = Some(id.to_owned());
-        Said { message, message_id, references: Vec::new(), subject: "s".to_owned() }
+        let (references, subject, files) = (Vec::new(), "s".to_owned(), Vec::new());
+        IncomingMail { message, message_id, references, subject, files }
+    }
+
+    #[test]
+    fn p1_me7_who_answers_six_questions_quickly_is_heard() {
+        let bound = Email::new("mail", "bot@shop.example").unwrap().bound;
+        let mut thread = Thread::default();
+        for n in 0..6 {
+            assert!(thread.note(&said(&n.to_string()), 1_000_000 + n * 10_000, bound), "{n}");
+        }
     }
 
     #[test]

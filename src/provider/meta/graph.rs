@@ -7,14 +7,19 @@ use serde_json::Value;
 
 use super::Meta;
 use crate::content::Content;
-use crate::provider::api_client::Answer;
-use crate::provider::{Delivery, SendError, SentId};
+use crate::provider::api_client::ApiResponse;
+use crate::provider::{Delivery, Gesture, SendError, SentId};
+use crate::types::Message;
 
 /// The longest a call may take. A message knows no id of its own: sent again, it is there twice.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A user who has not written for 24 hours (7 days with a tag) is not written to.
-const WINDOW_CLOSED: [(u64, u64); 4] = [(131_047, 0), (10, 2_018_278), (10, 2_534_022), (470, 0)];
+const WINDOW_CLOSED: [(u64, u64); 5] =
+    [(131_047, 0), (10, 2_018_065), (10, 2_018_278), (10, 2_534_022), (470, 0)];
+
+/// This person is not to be written to: they have blocked the page, or another app has the conversation.
+const UNREACHABLE: [(u64, u64); 3] = [(10, 2_018_108), (10, 2_018_300), (200, 1_545_041)];
 
 /// Codes that ask to wait, and how long where nothing is said.
 const TOO_FAST: [(u64, u64); 11] = [
@@ -57,9 +62,11 @@ impl Meta {
             let why = format!("no token was given for account {account}; add .account(..)");
             return Err(SendError::Refused { why });
         };
+        let uploaded = self.upload((account, token), content).await?;
+        let content = uploaded.as_ref().unwrap_or(content);
         let body = self.surface.body(delivery, content, user);
         let url = format!("{}/{account}/messages", self.base_url);
-        let bearer = format!("Bearer {}", token.0);
+        let bearer = token.bearer();
         let headers = [("authorization", bearer.as_str())];
         let call = self.client.call(Method::POST, &url, &headers, Some(&body), PATIENCE);
         let answer = call.await?;
@@ -77,8 +84,29 @@ impl Meta {
     }
 }
 
+impl Meta {
+    /// Shows that the bot writes or has read, or puts an emoji to a message.
+    pub(crate) async fn make_gesture(
+        &self,
+        message: &Message,
+        gesture: &Gesture,
+    ) -> Result<(), SendError> {
+        let Some((account, user)) = message.chat.chat.split_once('/') else { return Ok(()) };
+        let Some(token) = self.accounts.get(account) else { return Ok(()) };
+        let Some(body) = self.surface.gesture(message, gesture, user) else { return Ok(()) };
+        let url = format!("{}/{account}/messages", self.base_url);
+        let bearer = token.bearer();
+        let headers = [("authorization", bearer.as_str())];
+        let answer = self.client.call(Method::POST, &url, &headers, &body, PATIENCE).await?;
+        match answer.status {
+            200..300 => Ok(()),
+            _ => Err(fault(&answer, &answer.json())),
+        }
+    }
+}
+
 /// What an answer that is no success means.
-fn fault(answer: &Answer, said: &Value) -> SendError {
+pub(crate) fn fault(answer: &ApiResponse, said: &Value) -> SendError {
     let error = said.get("error").unwrap_or(&Value::Null);
     let number = |field| error.get(field).and_then(Value::as_u64).unwrap_or_default();
     let (code, subcode) = (number("code"), number("error_subcode"));
@@ -96,6 +124,7 @@ fn fault(answer: &Answer, said: &Value) -> SendError {
     match answer.status {
         _ if PASSES.contains(&code) || transient => SendError::Transport { why },
         _ if error.is_null() => answer.foreign().into(),
+        _ if UNREACHABLE.contains(&(code, subcode)) => SendError::Refused { why },
         _ if is_access(code) => {
             let why = format!("{why}; renew the account's token, or grant what it lacks");
             SendError::Misconfigured { why }
@@ -114,8 +143,37 @@ mod tests {
 
     fn fault_of(status: u16, body: &'static str) -> SendError {
         let body = Bytes::from_static(body.as_bytes());
-        let answer = Answer { status, headers: HeaderMap::new(), body };
+        let answer = ApiResponse { status, headers: HeaderMap::new(), body };
         fault(&answer, &answer.json())
+    }
+
+    #[test]
+    fn p1_me10_what_passes_is_not_taken_for_final() {
+        for (code, subcode, wanted) in [
+            (1_200, 0, "wait"),
+            (80_002, 0, "wait"),
+            (131_048, 0, "wait"),
+            (0, 0, "renew"),
+            (3, 0, "renew"),
+            (10, 0, "renew"),
+            (200, 0, "renew"),
+            (190, 0, "renew"),
+            (10, 2_018_065, "closed"),
+            (10, 2_018_278, "closed"),
+            (100, 0, "final"),
+            (10, 2_018_108, "final"),
+            (200, 1_545_041, "final"),
+        ] {
+            let said = format!(r#"{{"error":{{"code":{code},"error_subcode":{subcode}}}}}"#);
+            let found = match fault_of(400, said.leak()) {
+                SendError::RateLimited { .. } => "wait",
+                SendError::Misconfigured { .. } => "renew",
+                SendError::WindowClosed { .. } => "closed",
+                SendError::Refused { .. } => "final",
+                _ => "other",
+            };
+            assert_eq!(found, wanted, "{code}.{subcode}");
+        }
     }
 
     /// A proxy may answer after Meta has taken the message.

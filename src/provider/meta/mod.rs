@@ -17,13 +17,15 @@
 //! | `POST`, `X-Hub-Signature-256` over the raw body | 200 after the commit of all of it, 401, 400, 503 |
 //!
 //! A chat is `account/user`: the number or page that was written to, and who wrote, by number where
-//! there is one, else by the id Meta gives (a user may have hidden the number). Several accounts share
-//! one webhook; what comes for an account that was not named is counted and left.
+//! there is one, else by the id Meta gives (a user may have hidden the number); one that is known by both stays
+//! in one chat. Several accounts share one webhook; what comes for an account that was not named is counted and left.
 //!
 //! A turn is made by what a user says: a text, a button, a file, a form. Edits, deletions, reactions
 //! and what the business itself wrote make none: in a conversation they would be taken for an answer.
 
+pub(crate) mod files;
 pub(crate) mod graph;
+pub(crate) mod identity;
 pub(crate) mod messenger;
 pub(crate) mod send;
 pub(crate) mod unpack;
@@ -31,21 +33,23 @@ pub(crate) mod whatsapp;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 
 use super::api_client::ApiClient;
 use super::link::Link;
 use super::signature::Secret;
 use super::webhook::form_pairs;
-use super::webhook::post::{ErrorBody, decode};
+use super::webhook::post::{ErrorBody, decode, unavailable};
 use super::{
-    Capabilities, Closed, Delivery, Provider, ProviderError, SendError, SendLease, SentId, Webhook,
-    WebhookRequest, WebhookResponse,
+    Capabilities, Closed, Delivery, FileError, Gesture, Pace, Provider, ProviderError, Rate,
+    SendError, SendLease, SentId, Webhook, WebhookRequest, WebhookResponse,
 };
-use crate::content::{Content, Platform};
+use crate::content::{Content, File, Platform};
 use crate::store::Store;
-use crate::types::ChatKey;
+use crate::types::{ChatKey, Message};
 
 /// Where the Graph API is, unless said otherwise.
 const GRAPH: &str = "https://graph.facebook.com/v23.0";
@@ -74,11 +78,19 @@ pub struct Meta {
     // Access tokens by account: a phone number's id, a page's, an Instagram account's.
     accounts: BTreeMap<String, Token>,
     client: ApiClient,
+    known: identity::ChatNames,
 }
 
 /// An access token. Never shown.
 #[derive(Clone)]
-struct Token(String);
+pub(crate) struct Token(String);
+
+impl Token {
+    /// As it stands in the header of a call.
+    fn bearer(&self) -> String {
+        format!("Bearer {}", self.0)
+    }
+}
 
 impl std::fmt::Debug for Token {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -110,7 +122,8 @@ impl Meta {
         };
         let (base_url, accounts) = (base_url.to_owned(), BTreeMap::new());
         let client = ApiClient::new();
-        Self { id, surface, app_secret, verify_token, base_url, accounts, client }
+        let known = identity::ChatNames::default();
+        Self { id, surface, app_secret, verify_token, base_url, accounts, client, known }
     }
 
     /// Adds an account: the id of a phone number, page or Instagram account, and the token that
@@ -159,7 +172,14 @@ impl Meta {
             return ErrorBody::new("bad_signature", "X-Hub-Signature-256 is not the app's").at(401);
         }
         match decode::<unpack::Envelope>(&request.body) {
-            Ok(envelope) => self.unpack(envelope).answer(&self.id, link, store).await,
+            Ok(envelope) => {
+                let (mut batch, seen) = self.unpack(envelope);
+                if let Err(error) = self.identify(&mut batch, seen, link).await {
+                    self.known.forget();
+                    return unavailable(error.to_string(), Duration::from_secs(1));
+                }
+                batch.answer(&self.id, link, store).await
+            }
             Err(response) => response,
         }
     }
@@ -195,6 +215,26 @@ impl Provider for Meta {
         _lease: &SendLease,
     ) -> Result<SentId, SendError> {
         self.send_part(delivery, content).await
+    }
+
+    async fn gesture(&self, message: &Message, gesture: &Gesture) -> Result<(), SendError> {
+        self.make_gesture(message, gesture).await
+    }
+
+    async fn load_file(
+        &self,
+        chat: &ChatKey,
+        file: &File,
+        bytes_max: u64,
+    ) -> Result<Bytes, FileError> {
+        self.load(chat, file, bytes_max).await
+    }
+
+    fn pace(&self, chat: &ChatKey) -> Pace {
+        let account = chat.chat.split('/').next().unwrap_or_default();
+        // 80 a second is WhatsApp's first step; the others state none for answers.
+        let all = Rate::per_second(if self.surface == Surface::WhatsApp { 80 } else { 200 });
+        Pace::default().account(account).all(all).pauses()
     }
 
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {

@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 
 use super::Surface;
 use crate::content::{
-    Bound, Button, Content, Kind, List, Media, MediaKind, Platform, Section, Unit,
+    Bound, Button, Content, Kind, List, MEDIA, Media, MediaKind, Platform, Section, Unit,
 };
-use crate::provider::Delivery;
-use crate::provider::format;
+use crate::provider::{Delivery, Gesture, format};
+use crate::types::Message;
 
 /// What the name of a WhatsApp group begins with, where users are named.
 pub(crate) const GROUP: &str = "group:";
@@ -45,7 +45,11 @@ impl Surface {
                 .buttons(3, BUTTON)
                 .rows(10, TITLE)
                 .links(1)
-                .buttons_apart_from_links(),
+                .buttons_apart_from_links()
+                .files(&[Kind::Photo], 5 << 20)
+                .files(&[Kind::Video, Kind::Audio, Kind::Voice], 16 << 20)
+                .files(&[Kind::Document], 100 << 20)
+                .files(&[Kind::Sticker], 500 << 10),
             Self::Messenger => Platform::text_only("Messenger")
                 .text_max(2_000, Unit::Characters)
                 .native(&[
@@ -58,7 +62,8 @@ impl Surface {
                     Kind::Native,
                 ])
                 .without_caption(&MEDIA)
-                .buttons(13, BUTTON),
+                .buttons(13, BUTTON)
+                .files(&MEDIA, 25 << 20),
             Self::Instagram => Platform::text_only("Instagram")
                 .text_max(1_000, Unit::Bytes)
                 .native(&[Kind::Photo, Kind::Video, Kind::Audio, Kind::Voice, Kind::Native])
@@ -84,9 +89,6 @@ impl Surface {
     }
 }
 
-const MEDIA: [Kind; 6] =
-    [Kind::Photo, Kind::Video, Kind::Audio, Kind::Voice, Kind::Document, Kind::Sticker];
-
 /// Puts a native form over what was made.
 fn merge(body: &mut Value, content: &Content) {
     let Some(Value::Object(fields)) = content.native.as_ref().map(|native| &native.json) else {
@@ -97,15 +99,48 @@ fn merge(body: &mut Value, content: &Content) {
     }
 }
 
+impl Surface {
+    /// The request that makes a gesture about a message; `None` where the platform has none.
+    pub(crate) fn gesture(self, message: &Message, gesture: &Gesture, user: &str) -> Option<Value> {
+        let id = &message.id;
+        if self == Self::WhatsApp {
+            let mut read =
+                json!({ "messaging_product": "whatsapp", "status": "read", "message_id": id });
+            return Some(match gesture {
+                Gesture::Read => read,
+                Gesture::Typing => {
+                    read["typing_indicator"] = json!({ "type": "text" });
+                    read
+                }
+                Gesture::React(emoji) => json!({
+                    "messaging_product": "whatsapp", "to": user, "type": "reaction",
+                    "reaction": { "message_id": id, "emoji": emoji },
+                }),
+            });
+        }
+        let action = match gesture {
+            Gesture::Typing => "typing_on",
+            Gesture::Read => "mark_seen",
+            Gesture::React(_) => return None,
+        };
+        Some(json!({ "recipient": { "id": user }, "sender_action": action }))
+    }
+}
+
+/// What Messenger and Instagram call a medium.
+pub(crate) fn attachment(kind: MediaKind) -> &'static str {
+    match kind {
+        MediaKind::Photo | MediaKind::Sticker => "image",
+        MediaKind::Video => "video",
+        MediaKind::Audio | MediaKind::Voice => "audio",
+        MediaKind::Document => "file",
+    }
+}
+
 fn message(content: &Content) -> Value {
     let mut message = match &content.media {
         Some(media) => {
-            let kind = match media.kind {
-                MediaKind::Photo | MediaKind::Sticker => "image",
-                MediaKind::Video => "video",
-                MediaKind::Audio | MediaKind::Voice => "audio",
-                MediaKind::Document => "file",
-            };
+            let kind = attachment(media.kind);
             let payload = match &media.id {
                 Some(id) => json!({ "attachment_id": id }),
                 None => json!({ "url": media.url }),

@@ -6,6 +6,7 @@
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::identity::Identity;
 use super::{Meta, Surface};
 use crate::provider::batch::{BadItem, Batch};
 
@@ -21,12 +22,14 @@ pub(crate) struct Envelope {
 pub(crate) struct Unpacking<'a> {
     pub(crate) meta: &'a Meta,
     pub(crate) batch: Batch,
+    /// Who wrote, where they have an id of WhatsApp's.
+    pub(crate) seen: Vec<Identity>,
 }
 
 impl Meta {
     /// Unpacks a request.
-    pub(crate) fn unpack(&self, envelope: Envelope) -> Batch {
-        let mut unpacking = Unpacking { meta: self, batch: Batch::default() };
+    pub(crate) fn unpack(&self, envelope: Envelope) -> (Batch, Vec<Identity>) {
+        let mut unpacking = Unpacking { meta: self, batch: Batch::default(), seen: Vec::new() };
         let expected = match self.surface {
             Surface::WhatsApp => "whatsapp_business_account",
             Surface::Messenger => "page",
@@ -34,7 +37,7 @@ impl Meta {
         };
         if envelope.object != expected {
             unpacking.unknown(format!("object {}", envelope.object));
-            return unpacking.batch;
+            return (unpacking.batch, unpacking.seen);
         }
         for (n, entry) in envelope.entry.iter().enumerate() {
             let at = format!("entry[{n}]");
@@ -43,7 +46,7 @@ impl Meta {
                 Surface::Messenger | Surface::Instagram => unpacking.messenger_entry(entry, &at),
             }
         }
-        unpacking.batch
+        (unpacking.batch, unpacking.seen)
     }
 }
 

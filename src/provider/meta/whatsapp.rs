@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::identity::{Identity, Other};
 use super::unpack::{Unpacking, at_ms, list, text};
 use crate::content::{Choice, Contact, File, Location, MediaKind, Received};
 use crate::provider::receipt::{Receipt, ReceiptState};
@@ -54,6 +55,7 @@ impl Unpacking<'_> {
                     if sender == account || (!own.is_empty() && digits(sender) == own) {
                         continue; // what the business itself wrote
                     }
+                    self.seen.extend(identity(value, account, message, sender));
                     self.whatsapp_message(value, account, (message, id, kind, sender));
                 }
                 (None, ..) => self.bad(at, "it has no id"),
@@ -211,6 +213,29 @@ fn sender<'a>(value: &'a Value, message: &'a Value) -> Option<&'a str> {
         [contact] => text(contact, "wa_id").or_else(|| text(contact, "user_id")),
         _ => None,
     })
+}
+
+/// The id that WhatsApp gives to who wrote, beside the number or the id before it.
+fn identity(value: &Value, account: &str, message: &Value, sender: &str) -> Option<Identity> {
+    let account = account.to_owned();
+    if let Some(system) = message.get("system") {
+        let (now, id) =
+            (text(system, "wa_id").or(text(system, "new_wa_id")), text(system, "user_id"));
+        let user = id.or_else(|| text(message, "from_user_id"))?.to_owned();
+        let before = text(system, "previous_user_id").map(|id| Other::Before(id.to_owned()));
+        let other = before.or_else(|| Some(Other::Number(now?.to_owned())));
+        return Some(Identity { account, user, other: other? });
+    }
+    let is = |contact: &&Value| text(contact, "wa_id") == Some(sender);
+    let contact = list(value, "contacts").iter().find(is);
+    let user = text(message, "from_user_id").or_else(|| text(contact?, "user_id"));
+    let user = user.or_else(|| Some(sender).filter(|_| !is_number(sender)))?.to_owned();
+    let other = if is_number(sender) { Other::Number(sender.to_owned()) } else { Other::Nothing };
+    Some(Identity { account, user, other })
+}
+
+fn is_number(sender: &str) -> bool {
+    sender.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// How the sender is called.

@@ -2,15 +2,23 @@
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use super::{api, update};
-use crate::provider::ProviderError;
+use serde_json::Value;
+
+use super::api;
+use super::api::BotApiError;
 use crate::provider::api_client::ApiClient;
+use crate::provider::batch::BadItem;
+use crate::provider::link::{Link, Notice};
 use crate::provider::signature::Secret;
+use crate::provider::{Closed, ProviderError};
 use crate::types::ChatKey;
 
 /// Where the Bot API is, unless said otherwise.
 const API: &str = "https://api.telegram.org";
+/// How often it is tried to set the webhook, each time after the wait that is asked for.
+const SET_TRIES_MAX: u32 = 10;
 
 /// See the module. Cheap to clone.
 #[derive(Clone)]
@@ -22,9 +30,15 @@ pub struct Telegram {
     pub(crate) webhook: Option<(String, Secret)>,
     /// How long a question for updates may stay open, in seconds.
     pub(crate) poll_s: u64,
+    /// Whether what is posted in channels makes turns.
+    pub(crate) channel_posts: bool,
+    /// Messages it may send a second.
+    pub(crate) per_second: u32,
     pub(crate) client: ApiClient,
     /// Its user name, once Telegram has told it: commands may say for whom they are.
     pub(crate) name: Arc<OnceLock<String>>,
+    /// Whether it hears all that is said in groups, once Telegram has told it.
+    pub(crate) hears_all: Arc<OnceLock<bool>>,
 }
 
 impl fmt::Debug for Telegram {
@@ -43,8 +57,11 @@ impl Telegram {
             base_url: API.to_owned(),
             webhook: None,
             poll_s: 50,
+            channel_posts: false,
+            per_second: 30,
             client: ApiClient::new(),
             name: Arc::default(),
+            hears_all: Arc::default(),
         }
     }
 
@@ -71,6 +88,24 @@ impl Telegram {
         self
     }
 
+    /// Takes what is posted in channels where the bot is an admin as messages, too (kind `channel_post`). What
+    /// it replies stands below the post, for all who read the channel.
+    #[must_use]
+    pub fn channel_posts(mut self) -> Self {
+        self.channel_posts = true;
+        self
+    }
+
+    /// How many messages it may send a second (default 30, what Telegram allows; more where the bot pays for
+    /// broadcasts). In one chat it is one a second over time, in a group 20 a minute. By webhook, where all
+    /// replicas send, each has its part. 0 = as fast as it can, for a server of your own
+    /// that is not Telegram.
+    #[must_use]
+    pub fn per_second(mut self, messages: u32) -> Self {
+        self.per_second = messages;
+        self
+    }
+
     /// The key of a private chat, or of a group without its participants.
     pub fn chat(&self, chat: i64) -> ChatKey {
         ChatKey::new(&self.id, chat.to_string())
@@ -85,7 +120,9 @@ impl Telegram {
             }
             match telegram.call("getMe", None, api::PATIENCE).await {
                 Ok(me) => {
-                    let name = me.get("username").and_then(serde_json::Value::as_str);
+                    let all = me.get("can_read_all_group_messages").and_then(Value::as_bool);
+                    telegram.hears_all.get_or_init(|| all == Some(true));
+                    let name = me.get("username").and_then(Value::as_str);
                     if let Some(name) = name {
                         telegram.name.get_or_init(|| name.to_owned());
                     }
@@ -93,6 +130,49 @@ impl Telegram {
                 Err(fault) => tracing::debug!(provider = %telegram.id, %fault, "no name"),
             }
         });
+    }
+
+    /// Looks now and then whether Telegram still reaches the webhook, until it is told otherwise.
+    pub(crate) async fn watch_webhook(&self, url: &str, secret: &Secret, link: &Link) -> Closed {
+        let mut failed_at = 0;
+        loop {
+            tokio::time::sleep(Duration::from_secs(self.poll_s)).await;
+            let info = match self.call("getWebhookInfo", None, api::PATIENCE).await {
+                Ok(info) => info,
+                Err(BotApiError::Said { code: 401 | 404, .. }) => return Closed::Unlinked,
+                Err(fault) => {
+                    tracing::debug!(provider = %self.id, %fault, "the webhook cannot be looked at");
+                    continue;
+                }
+            };
+            let bad = |why: String| {
+                link.connected(&self.id, false);
+                let at = "getWebhookInfo".to_owned();
+                link.notice(&self.id, Notice::Bad(BadItem { at, why }));
+            };
+            let set = info.get("url").and_then(Value::as_str).unwrap_or_default();
+            if set != url {
+                bad("somebody else has set or removed this bot's webhook; it is set again"
+                    .to_owned());
+                if let Err(error) = self.set_webhook(url, secret).await {
+                    tracing::warn!(provider = %self.id, %error, "the webhook is not set");
+                    continue;
+                }
+            }
+            let last = info.get("last_error_date").and_then(Value::as_u64).unwrap_or_default();
+            if last > failed_at {
+                failed_at = last;
+                let said = info.get("last_error_message").and_then(Value::as_str);
+                let waiting = info.get("pending_update_count").and_then(Value::as_u64);
+                bad(format!(
+                    "Telegram cannot deliver to the webhook: {}; {} updates wait there",
+                    said.unwrap_or("it does not say why"),
+                    waiting.unwrap_or_default()
+                ));
+                continue;
+            }
+            link.connected(&self.id, true);
+        }
     }
 
     /// Tells Telegram where the webhook is.
@@ -104,11 +184,25 @@ impl Telegram {
         let asked = serde_json::json!({
             "url": url,
             "secret_token": secret.text(),
-            "allowed_updates": update::ALLOWED,
+            "allowed_updates": self.allowed(),
         });
-        match self.call("setWebhook", Some(&asked), api::PATIENCE).await {
-            Ok(_) => Ok(()),
-            Err(fault) => Err(ProviderError { provider: self.id.clone(), why: fault.to_string() }),
+        for _ in 0..SET_TRIES_MAX {
+            match self.call("setWebhook", Some(&asked), api::PATIENCE).await {
+                Ok(_) => return Ok(()),
+                // It is taken once a second, and other replicas set it, too.
+                Err(BotApiError::Said { retry_after: Some(wait), .. }) => {
+                    tokio::time::sleep(wait).await
+                }
+                Err(fault) => {
+                    return Err(ProviderError {
+                        provider: self.id.clone(),
+                        why: fault.to_string(),
+                    });
+                }
+            }
         }
+        let why =
+            format!("the webhook could not be set in {SET_TRIES_MAX} tries: too many at once");
+        Err(ProviderError { provider: self.id.clone(), why })
     }
 }

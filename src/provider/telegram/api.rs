@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::account::Telegram;
 use crate::provider::SendError;
 use crate::provider::api_client::{Foreign, OutwardError};
+use crate::provider::form::Payload;
 
 /// The longest a call may take that does not wait for updates. A message knows no id of its own: sent
 /// again, it is there twice.
@@ -17,7 +18,7 @@ const RETRY_MAX: Duration = Duration::from_secs(3_600);
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Fault {
+pub(crate) enum BotApiError {
     /// No answer came.
     #[error(transparent)]
     ApiClient(#[from] OutwardError),
@@ -41,9 +42,9 @@ impl Telegram {
     pub(crate) async fn call(
         &self,
         method: &str,
-        body: Option<&Value>,
+        body: impl Into<Payload<'_>>,
         patience: Duration,
-    ) -> Result<Value, Fault> {
+    ) -> Result<Value, BotApiError> {
         let url = format!("{}/bot{}/{method}", self.base_url, self.token);
         let answer = self.client.call(Method::POST, &url, &[], body, patience).await?;
         let mut said = answer.json();
@@ -53,7 +54,7 @@ impl Telegram {
                 let parameter = |name| said.pointer(&format!("/parameters/{name}"));
                 let seconds = parameter("retry_after").and_then(Value::as_u64);
                 let description = said.get("description").and_then(Value::as_str);
-                Err(Fault::Said {
+                Err(BotApiError::Said {
                     code: said.get("error_code").and_then(Value::as_u64).unwrap_or_default(),
                     said: description.unwrap_or("without description").to_owned(),
                     retry_after: seconds.map(|s| Duration::from_secs(s).min(RETRY_MAX)),
@@ -65,25 +66,31 @@ impl Telegram {
     }
 }
 
-pub(crate) fn send_error(fault: Fault) -> SendError {
+pub(crate) fn send_error(fault: BotApiError) -> SendError {
     match fault {
-        Fault::ApiClient(error) => error.into(),
-        Fault::Foreign(answer) => answer.into(),
-        Fault::Said { retry_after: Some(retry_after), .. } => {
+        BotApiError::ApiClient(error) => error.into(),
+        BotApiError::Foreign(answer) => answer.into(),
+        BotApiError::Said { retry_after: Some(retry_after), .. } => {
             SendError::RateLimited { retry_after }
         }
-        Fault::Said { code: 429, .. } => {
+        BotApiError::Said { code: 429, .. } => {
             SendError::RateLimited { retry_after: Duration::from_secs(1) }
         }
+        BotApiError::Said { code: 404, said, .. } if said.contains("method not found") => {
+            let why = format!("{said}: what a native form names as its method has to be one");
+            SendError::Refused { why }
+        }
         // The reply keeps its place.
-        Fault::Said { code: code @ (401 | 404), said, .. } => {
+        BotApiError::Said { code: code @ (401 | 404), said, .. } => {
             let why = format!("{code}: {said}; the bot's token is none any more, set a new one");
             SendError::Misconfigured { why }
         }
         // A server that restarts answers so to what it may have done already.
-        Fault::Said { code: code @ 500.., said, .. } => {
+        BotApiError::Said { code: code @ 500.., said, .. } => {
             SendError::OutcomeUnknown { why: format!("{code}: {said}") }
         }
-        Fault::Said { code, said, .. } => SendError::Refused { why: format!("{code}: {said}") },
+        BotApiError::Said { code, said, .. } => {
+            SendError::Refused { why: format!("{code}: {said}") }
+        }
     }
 }

@@ -14,24 +14,31 @@
 //! So an update is asked for again until it is journaled, and its id makes it one turn however often
 //! it comes, by whichever way.
 //!
-//! A poller that finds another one at work (409: its predecessor's last question is still open)
-//! asks again at short intervals and is not connected meanwhile: not ready, and after `provider_down`
-//! it steps down.
+//! Of two that poll, Telegram ends the older one's question (409). So a successor is let in at once, and a
+//! predecessor that froze hears that it is over. Two programs that poll with one token end each other without
+//! end, and each gets a part of the messages: that is told as an error.
 //!
-//! A turn is made by what a user says or presses; edits, what members do and what other bots say make
-//! none. In a group each participant has their own chat key, and a topic is a chat (`-100123/7`). A group that becomes a supergroup has another id: the
+//! In a group a bot hears commands and replies to its own messages, unless it is an admin or its privacy mode is
+//! off. So there its questions ask for a reply.
+//!
+//! A turn is made by what a user says or presses; edits, what members do, what other bots say and what is posted
+//! in channels ([`Telegram::channel_posts`]) make none. In a group each participant has their own chat key, and a topic is a chat (`-100123/7`). A group that becomes a supergroup has another id: the
 //! event [`ChatMoved`](crate::bot::Event) tells of it, and what is sent to the old id goes to the new.
 
 pub(crate) mod account;
 pub(crate) mod api;
+pub(crate) mod edit;
 pub mod entities;
+pub(crate) mod load;
 pub(crate) mod poll;
 pub(crate) mod send;
 pub(crate) mod update;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use hyper::Method;
 use serde_json::Value;
 
@@ -39,11 +46,12 @@ use super::batch::Batch;
 use super::link::Link;
 use super::webhook::post::{ErrorBody, decode};
 use super::{
-    Capabilities, Closed, Delivery, Provider, ProviderError, SendError, SendLease, SentId, Webhook,
-    WebhookRequest, WebhookResponse,
+    Capabilities, Closed, Delivery, FileError, Gesture, Pace, Provider, ProviderError, Rate,
+    SendError, SendLease, SentId, Webhook, WebhookRequest, WebhookResponse,
 };
-use crate::content::{Content, Platform};
+use crate::content::{Content, File, Platform};
 use crate::store::Store;
+use crate::types::{ChatKey, Message};
 
 use update::presses;
 
@@ -62,12 +70,18 @@ impl Provider for Telegram {
     async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
         self.learn_name();
         match &self.webhook {
-            None => poll::Poller { telegram: self, link }.run().await,
+            None => {
+                let rival = Default::default();
+                poll::Poller { telegram: self, link, rival }.run().await
+            }
             Some((url, secret)) => {
                 self.set_webhook(url, secret).await?;
                 link.connected(&self.id, true);
-                link.closing().await;
-                Ok(Closed::Asked)
+                tokio::select! {
+                    biased;
+                    () = link.closing() => Ok(Closed::Asked),
+                    closed = self.watch_webhook(url, secret, &link) => Ok(closed),
+                }
             }
         }
     }
@@ -87,6 +101,40 @@ impl Provider for Telegram {
         _lease: &SendLease,
     ) -> Result<SentId, SendError> {
         self.send_part(delivery, content).await
+    }
+
+    async fn edit(
+        &self,
+        delivery: &Delivery,
+        sent: &SentId,
+        content: Option<&Content>,
+    ) -> Result<Option<SentId>, SendError> {
+        self.edit_message(delivery, sent, content).await
+    }
+
+    async fn gesture(&self, message: &Message, gesture: &Gesture) -> Result<(), SendError> {
+        self.make_gesture(message, gesture).await
+    }
+
+    async fn load_file(
+        &self,
+        _chat: &ChatKey,
+        file: &File,
+        bytes_max: u64,
+    ) -> Result<Bytes, FileError> {
+        self.load(file, bytes_max).await
+    }
+
+    fn pace(&self, chat: &ChatKey) -> Pace {
+        if self.per_second == 0 {
+            return Pace::default();
+        }
+        // As Telegram's FAQ has it; of a group the id is negative.
+        let by_chat = match chat.chat.starts_with('-') {
+            true => Rate::new(20, Duration::from_secs(60)),
+            false => Rate::new(20, Duration::from_secs(20)),
+        };
+        Pace::default().all(Rate::per_second(self.per_second)).chat(by_chat).pauses()
     }
 
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {

@@ -1,20 +1,25 @@
 //! Long polling: ask, journal, ask on from there.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::account::Telegram;
-use super::api::Fault;
-use super::update;
+use super::api::BotApiError;
+use super::update::presses;
 use crate::provider::api_client::Foreign;
-use crate::provider::batch::Batch;
-use crate::provider::link::Link;
+use crate::provider::batch::{BadItem, Batch};
+use crate::provider::link::{Link, Notice};
 use crate::provider::{Closed, DeliverError, ProviderError};
 
-/// Between two questions while another poller is at work: its end is met within a second.
+/// Before the next question, where another poller ended the last one.
 const CONFLICT_WAIT: Duration = Duration::from_millis(400);
+/// A predecessor that is ending meets its successor once; whoever comes again within this is another program.
+const CONFLICT_MEMORY: Duration = Duration::from_secs(60);
+/// That is told again after so long.
+const CONFLICT_TOLD: Duration = Duration::from_secs(600);
 /// Between two questions after trouble, at first and at most.
 const TROUBLE_WAIT: Duration = Duration::from_millis(250);
 const TROUBLE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -33,6 +38,26 @@ struct Cursor {
 pub(crate) struct Poller<'a> {
     pub(crate) telegram: &'a Telegram,
     pub(crate) link: Link,
+    pub(crate) rival: Mutex<Rival>,
+}
+
+/// What is known of another that polls with the same token.
+#[derive(Debug, Default)]
+pub(crate) struct Rival {
+    met: Option<Instant>,
+    told: Option<Instant>,
+}
+
+impl Rival {
+    /// It ended a question of ours; whether that is to be told.
+    fn came(&mut self, now: Instant) -> bool {
+        let again = self.met.replace(now).is_some_and(|last| now - last < CONFLICT_MEMORY);
+        let told = self.told.is_some_and(|told| now - told < CONFLICT_TOLD);
+        if again && !told {
+            self.told = Some(now);
+        }
+        again && !told
+    }
 }
 
 impl Poller<'_> {
@@ -84,34 +109,43 @@ impl Poller<'_> {
     /// How long to wait after a failure; `None` where the token is no longer one.
     async fn after(
         &self,
-        fault: Fault,
+        fault: BotApiError,
         trouble: Duration,
     ) -> Result<Option<Duration>, ProviderError> {
         match &fault {
-            Fault::Said { code: 401 | 404, .. } => return Ok(None),
-            Fault::Said { code: 409, said, .. } if said.contains("webhook") => {
-                tracing::warn!(provider = %self.telegram.id, "a webhook is set; polling ends it");
+            BotApiError::Said { code: 401 | 404, .. } => return Ok(None),
+            BotApiError::Said { code: 409, said, .. } if said.contains("webhook") => {
+                let why = "a webhook was set for this bot; polling removed it, and a program that relied on it \
+                           gets nothing any more";
+                let (at, why) = ("getUpdates".to_owned(), why.to_owned());
+                self.link.notice(&self.telegram.id, Notice::Bad(BadItem { at, why }));
                 let nothing = json!({ "drop_pending_updates": false });
                 let ended =
                     self.telegram.call("deleteWebhook", Some(&nothing), super::api::PATIENCE);
                 ended.await.map_err(|fault| self.fault(fault.to_string()))?;
             }
-            Fault::Said { code: 409, .. } => {
-                tracing::info!(provider = %self.telegram.id, "another poller is still at work");
+            BotApiError::Said { code: 409, .. } => {
+                tracing::info!(provider = %self.telegram.id, "another poller has asked meanwhile");
+                if self.rival.lock().came(Instant::now()) {
+                    let why = "another program polls with this token, and each of the two gets a part of the \
+                               messages; end it, or give it a bot of its own";
+                    let (at, why) = ("getUpdates".to_owned(), why.to_owned());
+                    self.link.notice(&self.telegram.id, Notice::Bad(BadItem { at, why }));
+                }
                 return Ok(Some(CONFLICT_WAIT));
             }
-            Fault::Said { retry_after: Some(wait), .. } => return Ok(Some(*wait)),
+            BotApiError::Said { retry_after: Some(wait), .. } => return Ok(Some(*wait)),
             _ => tracing::warn!(provider = %self.telegram.id, %fault, "polling failed"),
         }
         Ok(Some(trouble))
     }
 
     /// What comes from the cursor on, within so many seconds.
-    async fn updates(&self, cursor: Cursor, wait_s: u64) -> Result<Vec<Value>, Fault> {
+    async fn updates(&self, cursor: Cursor, wait_s: u64) -> Result<Vec<Value>, BotApiError> {
         let mut asked = json!({
             "timeout": wait_s,
             "limit": LIMIT,
-            "allowed_updates": update::ALLOWED,
+            "allowed_updates": self.telegram.allowed(),
         });
         if cursor.offset > 0 {
             asked["offset"] = cursor.offset.into();
@@ -141,7 +175,7 @@ impl Poller<'_> {
         let next = Cursor { offset: last.saturating_add(1) };
         // A number always serialises.
         let stored = serde_json::to_vec(&next).unwrap_or_default();
-        let pressed = update::presses(&batch.messages);
+        let pressed = presses(&batch.messages);
         batch.take_past(&self.telegram.id, &self.link, &stored).await?;
         self.telegram.answer_presses(pressed);
         Ok(next)
@@ -167,6 +201,16 @@ impl Poller<'_> {
 mod tests {
     use super::*;
     use crate::codec::golden::json;
+
+    #[test]
+    fn d2_a_program_that_polls_beside_is_told_once_and_a_predecessor_is_not() {
+        let (mut rival, start) = (Rival::default(), Instant::now());
+        let at = |s| start + Duration::from_secs(s);
+        assert!(!rival.came(at(0)), "a predecessor that is ending");
+        assert!(!rival.came(at(100)), "another one");
+        assert!(rival.came(at(104)) && !rival.came(at(108)) && !rival.came(at(600)));
+        assert!(!rival.came(at(702)) && rival.came(at(706)));
+    }
 
     #[test]
     fn m5_the_released_cursor_is_read_and_written() {

@@ -3,10 +3,12 @@
 use serde_json::{Value, json};
 
 use super::account::Telegram;
-use super::api::{Fault, PATIENCE, send_error};
+use super::api::{BotApiError, PATIENCE, send_error};
 use crate::content::{Bound, Button, Content, Kind, Media, MediaKind, Platform, Run, Unit};
 use crate::provider::api_client::Foreign;
-use crate::provider::{Delivery, SendError, SentId};
+use crate::provider::form::Form;
+use crate::provider::{Delivery, Gesture, SendError, SentId};
+use crate::types::Message;
 
 /// What Telegram takes. Buttons may be longer than this, and are cut on a phone.
 pub(crate) fn platform() -> Platform {
@@ -30,7 +32,14 @@ pub(crate) fn platform() -> Platform {
         .without_caption(&[Kind::Sticker])
         .buttons(100, Bound::new(64, Unit::Characters))
         .links(100)
+        .hears_replies()
+        .files(&[Kind::Photo], 10 << 20)
+        .files(&[Kind::Sticker], 512 << 10)
+        .files(&[Kind::Video, Kind::Audio, Kind::Voice, Kind::Document], 50 << 20)
 }
+
+/// What the part of a request is called that has the file.
+const ATTACHED: &str = "attached";
 
 impl Telegram {
     /// Sends one part; to the new id, where the chat moved.
@@ -44,7 +53,9 @@ impl Telegram {
             return Err(SendError::Refused { why });
         };
         let sent = match self.send_to(chat, topic, content).await {
-            Err(Fault::Said { moved_to: Some(to), .. }) => self.send_to(to, topic, content).await,
+            Err(BotApiError::Said { moved_to: Some(to), .. }) => {
+                self.send_to(to, topic, content).await
+            }
             sent => sent,
         };
         let message = sent.map_err(send_error)?;
@@ -54,23 +65,58 @@ impl Telegram {
         }
     }
 
+    /// Shows that the bot writes, or puts an emoji to a message. Telegram's bots do not say what they read.
+    pub(crate) async fn make_gesture(
+        &self,
+        message: &Message,
+        gesture: &Gesture,
+    ) -> Result<(), SendError> {
+        let Some((chat, topic)) = place(&message.chat.chat) else { return Ok(()) };
+        let (method, mut body) = match gesture {
+            Gesture::Typing => ("sendChatAction", json!({ "action": "typing" })),
+            Gesture::React(emoji) => {
+                let reaction = json!([{ "type": "emoji", "emoji": emoji }]);
+                let id = message.extra.get("message_id");
+                ("setMessageReaction", json!({ "message_id": id, "reaction": reaction }))
+            }
+            Gesture::Read => return Ok(()),
+        };
+        body["chat_id"] = chat.into();
+        if let (Gesture::Typing, Some(topic)) = (gesture, topic) {
+            body["message_thread_id"] = topic.into();
+        }
+        self.call(method, &body, PATIENCE).await.map(drop).map_err(send_error)
+    }
+
     async fn send_to(
         &self,
         chat: i64,
         topic: Option<i64>,
         content: &Content,
-    ) -> Result<Value, Fault> {
+    ) -> Result<Value, BotApiError> {
         let (method, mut body) = call(content);
+        // A bot that hears all need not open a reply at the user's.
+        if self.hears_all.get() == Some(&true) && content.awaits_reply && content.buttons.is_empty()
+        {
+            body.as_object_mut().and_then(|fields| fields.remove("reply_markup"));
+        }
         body["chat_id"] = chat.into();
         if let Some(topic) = topic {
             body["message_thread_id"] = topic.into();
         }
-        self.call(&method, Some(&body), PATIENCE).await
+        let media = content.media.as_ref().and_then(|media| Some((media, media.bytes()?)));
+        match media {
+            Some((media, bytes)) => {
+                let form = Form::new().fields(&body).file(ATTACHED, media, bytes);
+                self.call(&method, form, PATIENCE).await
+            }
+            None => self.call(&method, &body, PATIENCE).await,
+        }
     }
 }
 
 /// A chat's id, and the topic's in it.
-fn place(chat: &str) -> Option<(i64, Option<i64>)> {
+pub(crate) fn place(chat: &str) -> Option<(i64, Option<i64>)> {
     match chat.split_once('/') {
         Some((chat, topic)) => Some((chat.parse().ok()?, Some(topic.parse().ok()?))),
         None => Some((chat.parse().ok()?, None)),
@@ -78,7 +124,7 @@ fn place(chat: &str) -> Option<(i64, Option<i64>)> {
 }
 
 /// The method that says it, and what it is given besides the chat.
-fn call(content: &Content) -> (String, Value) {
+pub(crate) fn call(content: &Content) -> (String, Value) {
     let (method, mut body) = what(content);
     if let Some(message) = content.quote.as_ref().and_then(|id| id.parse::<i64>().ok()) {
         let parameters = json!({ "message_id": message, "allow_sending_without_reply": true });
@@ -86,6 +132,10 @@ fn call(content: &Content) -> (String, Value) {
     }
     if !content.buttons.is_empty() {
         body["reply_markup"] = json!({ "inline_keyboard": keyboard(&content.buttons) });
+    } else if content.awaits_reply {
+        // For who is answered by it; where that is nobody, for all.
+        let selective = content.quote.is_some();
+        body["reply_markup"] = json!({ "force_reply": true, "selective": selective });
     }
     (method, body)
 }
@@ -119,7 +169,8 @@ fn what(content: &Content) -> (String, Value) {
         return ("sendMessage".to_owned(), body);
     };
     let (method, field) = method(media);
-    let mut body = json!({ field: media.id.as_ref().or(media.url.as_ref()) });
+    let attached = || media.bytes().map(|_| format!("attach://{ATTACHED}"));
+    let mut body = json!({ field: media.id.clone().or_else(attached).or(media.url.clone()) });
     if !content.text.is_empty() {
         body["caption"] = content.text.clone().into();
     }

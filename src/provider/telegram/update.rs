@@ -12,12 +12,19 @@ use crate::types::{ChatKey, Message};
 
 /// What Telegram is asked to send: what makes a turn, and nothing to be thrown away. Messages of business
 /// accounts are not among it: they are said in somebody's name, and answered by another call.
-pub(crate) const ALLOWED: [&str; 3] = ["message", "channel_post", "callback_query"];
+const ALLOWED: [&str; 3] = ["message", "callback_query", CHANNEL_POST];
+/// What is said in a channel, which is nobody's talk with the bot.
+const CHANNEL_POST: &str = "channel_post";
 
 /// How long Telegram may take to hear that a press was heard.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 impl Telegram {
+    /// The kinds of update that it is asked to send.
+    pub(crate) fn allowed(&self) -> &'static [&'static str] {
+        &ALLOWED[..if self.channel_posts { 3 } else { 2 }]
+    }
+
     /// Unpacks one update.
     pub(crate) fn unpack(&self, update: &Value, at: &str, batch: &mut Batch) {
         let Some(number) = update.get("update_id").and_then(Value::as_i64) else {
@@ -30,7 +37,8 @@ impl Telegram {
             return batch.unknown.push("empty update".to_owned());
         };
         let taken = match kind.as_str() {
-            "message" | "channel_post" => {
+            CHANNEL_POST if !self.channel_posts => return batch.unknown.push(kind.clone()),
+            "message" | CHANNEL_POST => {
                 if let Some(moved) = self.moved(body) {
                     return batch.moved.push(moved);
                 }
@@ -120,6 +128,7 @@ impl Telegram {
             "name": message.pointer("/from/first_name"),
             "message_id": message.get("message_id"),
             "thread": message.get("message_thread_id"),
+            "album": message.get("media_group_id"),
             "in_reply_to": message.pointer("/reply_to_message/message_id"),
             "entities": entities.collect::<Vec<Value>>(),
             "content": if part("text").is_some() { &Value::Null } else { message },
@@ -304,13 +313,14 @@ fn content(message: &Value) -> Option<&'static str> {
     const KINDS: [&str; 21] = [
         "text",
         "photo",
+        // It comes as a document, too.
+        "animation",
         "document",
         "voice",
         "audio",
         "video",
         "video_note",
         "sticker",
-        "animation",
         "location",
         "contact",
         "poll",
@@ -371,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn p1_what_people_say_in_forms_of_its_own_makes_a_turn() {
+    fn p1_td1_what_people_say_in_forms_of_its_own_makes_a_turn() {
         let blocks =
             json!([{ "type": "paragraph", "text": "tea" }, { "items": [{ "text": "hot" }] }]);
         let rich = unpacked(json!({ "rich_message": { "blocks": blocks } }));
@@ -388,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn p1_commands_and_messages_of_other_bots_are_left_to_them() {
+    fn p1_td3_td10_commands_and_messages_of_other_bots_are_left_to_them() {
         assert_eq!(unpacked(json!({ "text": "/start@Shop_Bot now" })).messages.len(), 1);
         assert!(unpacked(json!({ "text": "/start@other_bot" })).messages.is_empty());
         let bot = json!({ "id": 8, "is_bot": true });
@@ -398,7 +408,43 @@ mod tests {
     }
 
     #[test]
-    fn p3_who_writes_as_a_channel_is_that_channel_and_a_topic_is_a_chat() {
+    fn p1_td26_what_is_posted_in_a_channel_is_said_to_its_readers() {
+        let chat = json!({ "id": -6, "type": "channel" });
+        let post = json!({ "update_id": 1, "channel_post": { "message_id": 1, "chat": chat, "text": "news" } });
+        let quiet = Telegram::new("telegram", "123:token");
+        for (telegram, turns) in [(quiet.clone(), 0), (quiet.channel_posts(), 1)] {
+            let mut batch = Batch::default();
+            telegram.unpack(&post, "update", &mut batch);
+            assert_eq!((batch.messages.len(), batch.unknown.len()), (turns, 1 - turns));
+            assert_eq!(telegram.allowed().contains(&CHANNEL_POST), turns == 1);
+        }
+    }
+
+    #[test]
+    fn p1_td14_what_is_said_in_a_business_chat_is_not_asked_for_and_answers_nothing() {
+        let telegram = Telegram::new("telegram", "123:token");
+        assert!(!telegram.allowed().contains(&"business_message"));
+        let said = json!({ "chat": { "id": 5, "type": "private" }, "from": { "id": 5 }, "text": "yes",
+            "business_connection_id": "b" });
+        let mut batch = Batch::default();
+        telegram.unpack(&json!({ "update_id": 1, "business_message": said }), "update", &mut batch);
+        assert_eq!(
+            (batch.messages.len(), &batch.unknown[..]),
+            (0, &["business_message".into()][..])
+        );
+    }
+
+    #[test]
+    fn p1_td24_a_moving_picture_is_none_that_stands_still() {
+        let file = json!({ "file_id": "f", "mime_type": "video/mp4" });
+        let taken = unpacked(json!({ "animation": file, "document": file })).messages.remove(0);
+        assert_eq!(taken.kind, "animation");
+        let Received::File(file) = taken.received() else { panic!("{taken:?}") };
+        assert_eq!(file.kind, MediaKind::Video);
+    }
+
+    #[test]
+    fn p3_td13_who_writes_as_a_channel_is_that_channel_and_a_topic_is_a_chat() {
         let as_channel = |channel: i64| {
             let from = json!({ "id": 136_817_688, "is_bot": true });
             unpacked(json!({ "text": "yes", "from": from, "sender_chat": { "id": channel } }))

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::link::Link;
+use super::reply::FILES;
+use super::webhook::files;
 use super::webhook::post::{ErrorBody, take_post};
 use super::{
     Capabilities, Closed, Delivery, Provider, ProviderError, SendError, SentId, Webhook,
@@ -68,10 +70,13 @@ impl Webhook for Webchat {
         &self,
         request: WebhookRequest,
         link: &Link,
-        _store: &dyn Store,
+        store: &dyn Store,
     ) -> WebhookResponse {
         match (request.method.as_str(), request.path.trim_matches('/')) {
             ("POST", "" | "messages") => take_post(CHANNEL, &request.body, link).await,
+            ("GET", path) if path.starts_with(FILES) => {
+                files::file(&path[FILES.len()..], store).await
+            }
             _ => ErrorBody::new("not_found", "POST {id, chat, text} here").at(404),
         }
     }

@@ -121,13 +121,26 @@ pub struct Mapping {
     participant: Option<Path>,
     each: Option<Path>,
     only: Option<(Path, String)>,
+    without: Vec<Path>,
+    id_in_header: bool,
+    id_of_chat: bool,
 }
 
 impl Mapping {
     /// Where an item's id, chat and text stand.
     pub fn new(id: &str, chat: &str, text: &str) -> Result<Self, PathError> {
         let (id, chat, text) = (Path::parse(id)?, Path::parse(chat)?, Path::parse(text)?);
-        Ok(Self { id, chat, text, participant: None, each: None, only: None })
+        Ok(Self {
+            id,
+            chat,
+            text,
+            participant: None,
+            each: None,
+            only: None,
+            without: Vec::new(),
+            id_in_header: false,
+            id_of_chat: false,
+        })
     }
 
     /// Where it stands who speaks, in groups; an item without is of a chat between two.
@@ -148,11 +161,48 @@ impl Mapping {
         Ok(self)
     }
 
+    /// Items that hold something there are no messages: what a bot said itself, for instance
+    /// (`$.event.bot_id` at Slack).
+    pub fn without(mut self, path: &str) -> Result<Self, PathError> {
+        self.without.push(Path::parse(path)?);
+        Ok(self)
+    }
+
+    /// The id stands in this header of the request instead (`X-GitHub-Delivery`, `webhook-id`); where there is
+    /// a list, with the number of the item behind it.
+    pub fn id_in_header(mut self, name: &str) -> Self {
+        self.id =
+            Path { written: name.to_owned(), parts: vec![Part::Name(name.to_ascii_lowercase())] };
+        self.id_in_header = true;
+        self
+    }
+
+    /// Ids count within their chat: two chats may each have a message 1.
+    pub fn id_of_chat(mut self) -> Self {
+        self.id_of_chat = true;
+        self
+    }
+
     /// Unpacks a request. Refused, with the path, where it holds no list, or its one item is none.
-    pub(crate) fn unpack(&self, channel: &str, body: &Value) -> Result<Batch, BadItem> {
+    pub(crate) fn unpack(
+        &self,
+        channel: &str,
+        headers: &[(String, String)],
+        body: &Value,
+    ) -> Result<Batch, BadItem> {
         let mut batch = Batch::default();
+        let given = match self.id_in_header {
+            false => None,
+            true => {
+                let named =
+                    headers.iter().find(|(name, _)| name.eq_ignore_ascii_case(&self.id.written));
+                let why = || "the request has no such header".to_owned();
+                let bad = || BadItem { at: self.id.to_string(), why: why() };
+                Some(named.ok_or_else(bad)?.1.clone())
+            }
+        };
         let Some(each) = &self.each else {
-            self.item(channel, body, "", &mut batch);
+            self.item(channel, (body, given), "", &mut batch);
             return match batch.bad.pop() {
                 Some(bad) => Err(bad),
                 None => Ok(batch),
@@ -162,17 +212,30 @@ impl Mapping {
             return Err(BadItem { at: each.to_string(), why: "there is no list".to_owned() });
         };
         for (n, item) in items.iter().enumerate() {
-            self.item(channel, item, &format!("{each}[{n}] "), &mut batch);
+            let given = given.as_ref().map(|id| format!("{id}/{n}"));
+            self.item(channel, (item, given), &format!("{each}[{n}] "), &mut batch);
         }
         Ok(batch)
     }
 
-    fn item(&self, channel: &str, item: &Value, at: &str, batch: &mut Batch) {
+    /// One item, with its id where that came otherwise.
+    fn item(
+        &self,
+        channel: &str,
+        (item, given): (&Value, Option<String>),
+        at: &str,
+        batch: &mut Batch,
+    ) {
         if let Some((path, wanted)) = &self.only {
             let found = path.text(item);
             if found.as_ref() != Some(wanted) {
                 return batch.unknown.push(found.unwrap_or_else(|| "item without kind".to_owned()));
             }
+        }
+        if let Some(path) = self.without.iter().find(|path| {
+            path.find(item).is_some_and(|found| !matches!(found, Value::Null | Value::Bool(false)))
+        }) {
+            return batch.unknown.push(format!("item with {path}"));
         }
         let part = |path: &Path| {
             path.text(item).ok_or_else(|| BadItem {
@@ -180,11 +243,21 @@ impl Mapping {
                 why: "there is neither text nor a number".to_owned(),
             })
         };
-        let parts = || Ok((part(&self.id)?, part(&self.chat)?, part(&self.text)?));
-        let (id, chat, text) = match parts() {
+        let id = || given.map_or_else(|| part(&self.id), Ok);
+        let (mut id, chat) = match id().and_then(|id| Ok((id, part(&self.chat)?))) {
             Ok(parts) => parts,
             Err(bad) => return batch.bad.push(bad),
         };
+        // A picture, somebody who joined: refused, it would come again until the sender gives the address up.
+        let said = self.text.find(item).is_some_and(|found| !found.is_null());
+        let text = match part(&self.text) {
+            Ok(text) => text,
+            Err(bad) if said => return batch.bad.push(bad),
+            Err(_) => return batch.unknown.push(format!("item without {}", self.text)),
+        };
+        if self.id_of_chat {
+            id = format!("{chat}/{id}");
+        }
         let mut chat = ChatKey::new(channel, chat);
         chat.participant = self.participant.as_ref().and_then(|path| path.text(item));
         let mut message = Message::text(id, chat, text);
@@ -200,6 +273,7 @@ mod tests {
 
     use super::*;
     use crate::codec::hostile;
+    use crate::provider::json;
     use crate::provider::reply::Body;
     use crate::provider::webhook::form_pairs;
     use crate::provider::webhook::post::Posted;
@@ -233,9 +307,11 @@ mod tests {
         let mapping = mapping.only("kind", "said").unwrap();
         let batch = mapping.unpack(
             "hook",
+            &[],
             &json!({ "events": [
             { "kind": "said", "id": 1, "room": "r", "who": "ann", "text": "a" },
-            { "kind": "said", "id": 2, "room": {}, "text": [] },
+            { "kind": "said", "id": 2, "room": {}, "text": "x" },
+            { "kind": "said", "id": 3, "room": "r", "picture": "p" },
             { "kind": "left", "id": 3, "room": "r" },
             { "kind": "said", "id": "4", "room": "r", "text": "b" },
         ] }),
@@ -245,12 +321,37 @@ mod tests {
         assert_eq!(keys, ["hook:r:ann", "hook:r"]);
         let texts: Vec<(&str, &str)> = batch.messages.iter().map(|m| (&*m.id, &*m.text)).collect();
         assert_eq!(texts, [("1", "a"), ("4", "b")]);
-        assert_eq!(batch.unknown, ["left"]);
+        assert_eq!(batch.unknown, ["item without text", "left"]);
         assert_eq!(batch.bad.len(), 1, "one error an item: {:?}", batch.bad);
         assert_eq!(batch.bad[0].at, "$.events[1] room");
-        assert_eq!(mapping.unpack("hook", &json!({})).unwrap_err().at, "$.events");
+        assert_eq!(mapping.unpack("hook", &[], &json!({})).unwrap_err().at, "$.events");
         let one = Mapping::new("id", "room", "text").unwrap();
-        assert_eq!(one.unpack("hook", &json!({ "id": 1, "room": "r" })).unwrap_err().at, "text");
+        assert_eq!(
+            one.unpack("hook", &[], &json!({ "id": 1, "text": "a" })).unwrap_err().at,
+            "room"
+        );
+    }
+
+    #[test]
+    fn p2_what_is_no_saying_is_left_and_ids_are_found_where_they_stand() {
+        let slack = Mapping::new("event_id", "event.channel", "event.text").unwrap();
+        let slack = slack.without("event.bot_id").unwrap().id_of_chat();
+        let event = |event: Value| json!({ "event_id": "E1", "event": event });
+        let said = event(json!({ "channel": "C", "text": "hi", "bot_id": null }));
+        assert_eq!(slack.unpack("hook", &[], &said).unwrap().messages[0].id, "C/E1");
+        for silent in [
+            json!({ "channel": "C", "text": "own", "bot_id": "B" }),
+            json!({ "channel": "C", "files": [{}] }),
+        ] {
+            let batch = slack.unpack("hook", &[], &event(silent)).unwrap();
+            assert!(batch.messages.is_empty() && batch.unknown.len() == 1, "{batch:?}");
+        }
+        let github = Mapping::new("", "repository", "comment").unwrap();
+        let github = github.id_in_header("X-GitHub-Delivery");
+        let body = json!({ "repository": "r", "comment": "c" });
+        let headers = [("x-github-delivery".to_owned(), "d7".to_owned())];
+        assert_eq!(github.unpack("hook", &headers, &body).unwrap().messages[0].id, "d7");
+        assert_eq!(github.unpack("hook", &[], &body).unwrap_err().at, "X-GitHub-Delivery");
     }
 
     const POSTED: [&str; 2] = [
@@ -268,14 +369,14 @@ mod tests {
             let listed = Mapping::new("id", "room", "text").unwrap().each("$.events").unwrap();
             let listed = listed.participant("who").unwrap().only("kind", "said").unwrap();
             for mapping in [plain, listed] {
-                if let Ok(batch) = mapping.unpack("hook", &posted) {
+                if let Ok(batch) = mapping.unpack("hook", &[], &posted) {
                     let items = posted["events"].as_array().map_or(1, Vec::len);
                     prop_assert!(batch.messages.len() + batch.bad.len() <= items);
                 }
             }
             for body in [posted.to_string().as_bytes(), &body] {
                 match decode::<Posted>(body) {
-                    Ok(posted) => prop_assert!(serde_json::from_slice::<Value>(body).is_ok(), "{posted:?}"),
+                    Ok(posted) => prop_assert!(json::read::<Value>(body).is_ok(), "{posted:?}"),
                     Err(response) => prop_assert_eq!(response.status, 400),
                 }
                 let stored = Body::decode(body);

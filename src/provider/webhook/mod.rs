@@ -4,42 +4,54 @@
 //! |---|---|
 //! | `POST` `{id, chat, participant?, text, choice?, media?, …}` | 200 `{accepted: true, duplicate}` after the commit |
 //! | `GET replies?chat=C[&participant=P]` | the last 1,000 replies of the chat, in the order sent |
+//! | `GET files/ID` | a file of a reply, as its `media.url` names it |
 //!
-//! Programs that sign what they post, or show a token, are held to it ([`WebhookProvider::signed`],
-//! [`WebhookProvider::token`]); those that post JSON of their own are understood by a [`Mapping`].
+//! Programs that sign what they post, or show a token, are held to it ([`WebhookProvider::signed_as`],
+//! [`WebhookProvider::token`]); those that post JSON of their own are understood by a [`Mapping`]. Replies go
+//! to [`WebhookProvider::reply_url`], signed where [`WebhookProvider::sign_replies`] says with what.
 //!
 //! Without `participant` the list holds the whole chat, all participants; with it, only the replies
 //! to that one.
 
+pub(crate) mod files;
 pub(crate) mod mapping;
+pub(crate) mod outward;
 pub(crate) mod post;
+pub(crate) mod signing;
+pub(crate) mod sources;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 
 use super::batch::BadItem;
 use super::link::Link;
+use super::reply::FILES;
 use super::signature::Secret;
 use super::{
-    Capabilities, Closed, DeliverError, Delivery, Provider, ProviderError, SendError, SendLease,
-    SentId, Webhook, WebhookRequest, WebhookResponse,
+    Capabilities, Closed, DeliverError, Delivery, FileError, Provider, ProviderError, SendError,
+    SendLease, SentId, Webhook, WebhookRequest, WebhookResponse,
 };
-use crate::content::{Content, Platform};
+use crate::content::{Content, File, Platform};
 use crate::store::Store;
 use crate::types::ChatKey;
 
 pub use mapping::{Mapping, PathError};
+use outward::ReplyTo;
 pub use post::{ErrorBody, Posted, take_post};
 pub(crate) use post::{decode, unavailable};
+pub use signing::Signing;
+pub use sources::FilesFromError;
+use sources::Sources;
 
 /// Replies listed a chat.
 pub const LISTED: u32 = 1000;
 
 /// Where replies are posted to is not a URL this can post to.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("reply URL {url:?}: {why}; write http://host:port/path")]
+#[error("reply URL {url:?}: {why}; write http://host:port/path, or https://")]
 pub struct ReplyUrlError {
     /// What was given.
     pub url: String,
@@ -51,39 +63,73 @@ pub struct ReplyUrlError {
 #[derive(Debug, Clone)]
 pub struct WebhookProvider {
     id: String,
-    reply: Option<(reqwest::Url, reqwest::Client)>,
-    check: Option<Check>,
+    reply: Option<ReplyTo>,
+    reply_secret: Option<Secret>,
+    #[cfg(feature = "tls")]
+    roots: Vec<Vec<u8>>,
+    signed: Option<(Signing, Secret)>,
+    token: Option<Secret>,
     mapping: Option<Mapping>,
-}
-
-/// How a request shows who sent it.
-#[derive(Debug, Clone)]
-enum Check {
-    /// HMAC-SHA256 of the raw body in this header.
-    Signed { secret: Secret, header: String },
-    /// The secret itself, as bearer token.
-    Token(Secret),
+    files: Sources,
 }
 
 impl WebhookProvider {
     /// The webhook of that id; replies are listed.
     pub fn new(id: impl Into<String>) -> Self {
-        Self { id: id.into(), reply: None, check: None, mapping: None }
+        Self {
+            id: id.into(),
+            reply: None,
+            reply_secret: None,
+            #[cfg(feature = "tls")]
+            roots: Vec::new(),
+            signed: None,
+            token: None,
+            mapping: None,
+            files: Sources::default(),
+        }
     }
 
     /// Takes only what is signed: HMAC-SHA256 of the raw body, in hexadecimal digits, in this
     /// header, `sha256=` before it or not. Without a signature, or with another: 401.
     #[must_use]
-    pub fn signed(mut self, secret: Secret, header: &str) -> Self {
-        self.check = Some(Check::Signed { secret, header: header.to_ascii_lowercase() });
+    pub fn signed(self, secret: Secret, header: &str) -> Self {
+        self.signed_as(Signing::Hex(header.to_owned()), secret)
+    }
+
+    /// Takes only what is signed in this way: as Slack, Stripe, Shopify and others do. Without a signature,
+    /// with another, or with one that is older than five minutes where it has a time: 401.
+    #[must_use]
+    pub fn signed_as(mut self, signing: Signing, secret: Secret) -> Self {
+        let secret = signing.key(secret);
+        self.signed = Some((signing, secret));
         self
     }
 
     /// Takes only what shows this token: `Authorization: Bearer TOKEN`, else 401. The list of replies
-    /// asks for it as well.
+    /// asks for it as well; where messages are signed, it is all that asks for it.
     #[must_use]
     pub fn token(mut self, token: Secret) -> Self {
-        self.check = Some(Check::Token(token));
+        self.token = Some(token);
+        self
+    }
+
+    /// Believes certificates of this authority (DER), too, where replies are posted to: one of a company's
+    /// own. Say it after [`WebhookProvider::reply_url`].
+    #[cfg(feature = "tls")]
+    #[must_use]
+    pub fn root_certificate(mut self, der: Vec<u8>) -> Self {
+        self.roots.push(der);
+        if let Some(reply) = &mut self.reply {
+            reply.trust(&self.roots);
+        }
+        self
+    }
+
+    /// Signs the replies that are posted, by [Standard Webhooks](https://www.standardwebhooks.com): so the
+    /// other side knows who posts.
+    #[must_use]
+    pub fn sign_replies(mut self, secret: Secret) -> Self {
+        self.reply_secret = Some(signing::standard_key(secret));
         self
     }
 
@@ -94,17 +140,26 @@ impl WebhookProvider {
         self
     }
 
+    /// Loads files that came by address (`media.url`) from below this one, `https://files.example.org/`: nothing
+    /// is loaded otherwise, since whoever posts a message chooses the address. It has to lead to a public machine.
+    /// Redirects are not followed. Needs the feature `tls`.
+    pub fn files_from(mut self, url: &str) -> Result<Self, FilesFromError> {
+        self.files.allow(url, false)?;
+        Ok(self)
+    }
+
+    /// The same from an address that may be on this machine or in its network.
+    pub fn files_from_inside(mut self, url: &str) -> Result<Self, FilesFromError> {
+        self.files.allow(url, true)?;
+        Ok(self)
+    }
+
     /// Replies are posted to this URL too, in order per chat, again until the answer is 2xx, which may
-    /// take a minute. Of redirects only 307 and 308 are followed, which keep method and body; another
-    /// is told as an error, and the reply waits.
+    /// take a minute. `https://` needs the feature `tls`. Of redirects only 307 and 308 of a plain URL are
+    /// followed, which keep method and body; another is told as an error, and the reply waits.
     pub fn reply_url(mut self, url: &str) -> Result<Self, ReplyUrlError> {
-        let fault = |why: String| ReplyUrlError { url: url.to_owned(), why };
-        let parsed = reqwest::Url::parse(url).map_err(|error| fault(error.to_string()))?;
-        if parsed.scheme() != "http" {
-            return Err(fault(format!("the scheme {:?} is not supported", parsed.scheme())));
-        }
-        let client = post::client().map_err(|error| fault(error.to_string()))?;
-        self.reply = Some((parsed, client));
+        let made = ReplyTo::new(url);
+        self.reply = Some(made.map_err(|why| ReplyUrlError { url: url.to_owned(), why })?);
         Ok(self)
     }
 }
@@ -142,6 +197,15 @@ impl Provider for WebhookProvider {
         self.post(delivery, content.clone()).await
     }
 
+    async fn load_file(
+        &self,
+        _chat: &ChatKey,
+        file: &File,
+        bytes_max: u64,
+    ) -> Result<Bytes, FileError> {
+        self.files.load(&self.id, &file.id, bytes_max).await
+    }
+
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {
         Some(Arc::new(self.clone()))
     }
@@ -158,12 +222,24 @@ impl Webhook for WebhookProvider {
         if !self.admits(&request) {
             return ErrorBody::new("bad_signature", "signature or token is another").at(401);
         }
+        if let Some(answer) = self.challenged(&request) {
+            return answer;
+        }
         match (request.method.as_str(), request.path.trim_matches('/')) {
-            ("POST", "") => match &self.mapping {
-                None => post::take_post(&self.id, &request.body, link).await,
-                Some(mapping) => self.take_mapped(mapping, &request.body, link, store).await,
-            },
+            ("POST", "") => {
+                let answer = match &self.mapping {
+                    None => post::take_post(&self.id, &request.body, link).await,
+                    Some(mapping) => self.take_mapped(mapping, &request, link, store).await,
+                };
+                match answer.status {
+                    400 => post::other_kind(&request).unwrap_or(answer),
+                    _ => answer,
+                }
+            }
             ("GET", "replies") => self.list(&request.query, store).await,
+            ("GET", path) if path.starts_with(FILES) => {
+                files::file(&path[FILES.len()..], store).await
+            }
             (_, "" | "replies") => {
                 let allow = if request.path.trim_matches('/').is_empty() { "POST" } else { "GET" };
                 let mut response = ErrorBody::new("method_not_allowed", "see Allow").at(405);
@@ -177,44 +253,46 @@ impl Webhook for WebhookProvider {
 
 impl WebhookProvider {
     async fn post(&self, delivery: &Delivery, content: Content) -> Result<SentId, SendError> {
-        let Some((url, client)) = &self.reply else { return Ok(SentId::default()) };
-        post::reply(url, client, delivery, content).await
+        let Some(to) = &self.reply else { return Ok(SentId::default()) };
+        to.post(delivery, content, self.reply_secret.as_ref()).await
+    }
+
+    /// The answer to Slack's question whether the address is ours.
+    fn challenged(&self, request: &WebhookRequest) -> Option<WebhookResponse> {
+        let asks = matches!(self.signed, Some((Signing::Slack, _))) && request.method == "POST";
+        let body: serde_json::Value = decode(&request.body).ok().filter(|_| asks)?;
+        (body.get("type")? == "url_verification").then_some(())?;
+        let challenge = body.get("challenge")?;
+        Some(post::json(200, &serde_json::json!({ "challenge": challenge })))
     }
 
     /// Whether a request comes from whom it should; asked before anything of it is parsed.
     fn admits(&self, request: &WebhookRequest) -> bool {
-        let header = |wanted: &str| {
-            let found = request.headers.iter().find(|(name, _)| name == wanted);
-            found.map(|(_, value)| value.as_str())
-        };
-        match &self.check {
-            None => true,
-            Some(Check::Token(token)) => {
-                let shown = header("authorization").and_then(|value| value.split_once(' '));
-                shown.is_some_and(|(scheme, shown)| {
-                    scheme.eq_ignore_ascii_case("bearer") && token.is(shown.trim())
-                })
-            }
-            // A question has no body to sign; it is asked by whoever is let through to the listener.
-            Some(Check::Signed { .. }) if request.method == "GET" => true,
-            Some(Check::Signed { secret, header: name }) => {
-                header(name).is_some_and(|signature| secret.signed(&request.body, signature))
-            }
+        // A question has no body to sign.
+        if let Some((signing, secret)) = self.signed.as_ref().filter(|_| request.method != "GET") {
+            return signing.admits(secret, request, SystemTime::now());
         }
+        // Without a token it is asked by whoever is let through to the listener.
+        let Some(token) = &self.token else { return true };
+        let shown = request.headers.iter().find(|(name, _)| name == "authorization");
+        let shown = shown.and_then(|(_, value)| value.split_once(' '));
+        shown.is_some_and(|(scheme, shown)| {
+            scheme.eq_ignore_ascii_case("bearer") && token.is(shown.trim())
+        })
     }
 
     async fn take_mapped(
         &self,
         mapping: &Mapping,
-        body: &[u8],
+        request: &WebhookRequest,
         link: &Link,
         store: &dyn Store,
     ) -> WebhookResponse {
-        let body: serde_json::Value = match decode(body) {
+        let body: serde_json::Value = match decode(&request.body) {
             Ok(body) => body,
             Err(response) => return response,
         };
-        let batch = match mapping.unpack(&self.id, &body) {
+        let batch = match mapping.unpack(&self.id, &request.headers, &body) {
             Ok(batch) => batch,
             Err(BadItem { at, why }) => {
                 return ErrorBody::new("undecodable", format!("at {at}: {why}")).at(400);

@@ -1,22 +1,15 @@
-//! What goes over the wire: one message in, one reply out.
+//! A message as it comes over the wire, and the answer to it.
 
 use std::time::Duration;
 
-use reqwest::header::LOCATION;
-use reqwest::{Client, Response, Url, redirect};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::content::{Choice, Contact, Content, File, Location, Media, Received};
+use crate::content::{Choice, Contact, File, Location, Media, Received};
+use crate::provider::json::mended;
 use crate::provider::link::Link;
-use crate::provider::reply::{FullReply, Reply};
-use crate::provider::{DeliverError, Delivery, SendError, SentId, WebhookResponse};
+use crate::provider::{DeliverError, WebhookRequest, WebhookResponse};
 use crate::types::{ChatKey, Message};
-
-/// The longest that the other side may take to answer a reply: what it does with it may come first.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
-/// Redirects followed for one reply.
-const HOPS_MAX: usize = 5;
 
 /// A message as it is posted.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -147,8 +140,34 @@ pub async fn take_post(channel: &str, body: &[u8], link: &Link) -> WebhookRespon
     }
 }
 
+/// The answer to what is no JSON by its sender's own word.
+pub(crate) fn other_kind(request: &WebhookRequest) -> Option<WebhookResponse> {
+    let header = |wanted: &str| {
+        let found = request.headers.iter().find(|(name, _)| name == wanted);
+        found.map(|(_, value)| value.to_ascii_lowercase())
+    };
+    let packed = header("content-encoding").filter(|encoding| encoding != "identity");
+    let first = request.body.iter().find(|byte| !byte.is_ascii_whitespace());
+    // What curl calls a form is JSON as often as not.
+    let form = header("content-type")
+        .filter(|kind| kind.contains("form") && !matches!(first, Some(b'{' | b'[')));
+    let why = match (packed, form) {
+        (Some(encoding), _) => format!("the body is packed with {encoding}; post it as it is"),
+        (None, Some(kind)) => format!("the body is {kind}; post JSON"),
+        (None, None) => return None,
+    };
+    Some(ErrorBody::new("unsupported_media_type", why).at(415))
+}
+
 /// Decodes a body; where it is not what it should be, the answer 400 that says where.
 pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, WebhookResponse> {
+    decode_exactly(body).or_else(|refused| match mended(body) {
+        Some(mended) => decode_exactly(&mended),
+        None => Err(refused),
+    })
+}
+
+fn decode_exactly<T: DeserializeOwned>(body: &[u8]) -> Result<T, WebhookResponse> {
     let mut json_body = serde_json::Deserializer::from_slice(body);
     let decoded = serde_path_to_error::deserialize(&mut json_body)
         .map_err(|error| undecodable(&error.path().to_string(), error.inner()))?;
@@ -167,141 +186,28 @@ fn undecodable(path: &str, error: &serde_json::Error) -> WebhookResponse {
     ErrorBody::new("undecodable", format!("the body {kind} at {path} ({place})")).at(400)
 }
 
-/// What posts replies.
-pub(crate) fn client() -> reqwest::Result<Client> {
-    Client::builder()
-        .no_proxy()
-        .redirect(redirect::Policy::custom(follow))
-        .referer(false)
-        .connect_timeout(Duration::from_secs(2))
-        .timeout(ANSWER_MAX)
-        .pool_idle_timeout(Duration::from_secs(10))
-        .build()
-}
-
-/// Follows 307 and 308, which keep method and body: who answers there answers the reply. After any
-/// other the client would ask by `GET` and without the reply, and a 200 to that is no receipt.
-fn follow(attempt: redirect::Attempt<'_>) -> redirect::Action {
-    let keeps = matches!(attempt.status().as_u16(), 307 | 308) && attempt.url().scheme() == "http";
-    match keeps && attempt.previous().len() <= HOPS_MAX {
-        true => attempt.follow(),
-        false => attempt.stop(),
-    }
-}
-
-/// Posts one reply.
-pub(crate) async fn reply(
-    url: &Url,
-    client: &Client,
-    delivery: &Delivery,
-    content: Content,
-) -> Result<SentId, SendError> {
-    let reply = Reply {
-        id: delivery.id.clone(),
-        chat: delivery.chat.chat.clone(),
-        participant: delivery.chat.participant.clone(),
-        in_reply_to: delivery.in_reply_to.clone(),
-        text: delivery.text.clone(),
-        fence: delivery.fence.0,
-        turn_seq: delivery.turn_seq,
-    };
-    let reply = FullReply::new(reply, content);
-    let response = client.post(url.clone()).json(&reply).send().await;
-    let response = response.map_err(|error| {
-        let never_left = error.is_connect() || error.is_builder();
-        let why = error.without_url().to_string();
-        match never_left {
-            true => SendError::Transport { why },
-            // Whoever listens there may have read it before it fell silent.
-            false => SendError::OutcomeUnknown { why },
-        }
-    })?;
-    if response.status().is_success() {
-        return Ok(SentId(reply.reply.id));
-    }
-    if response.status().is_redirection() {
-        return Err(redirected(&response));
-    }
-    let header = response.headers().get("retry-after").and_then(|value| value.to_str().ok());
-    if let Some(seconds) = header.and_then(|value| value.trim().parse().ok()) {
-        let retry_after = Duration::from_secs(seconds).min(Duration::from_secs(60));
-        return Err(SendError::RateLimited { retry_after });
-    }
-    // Anything but 2xx is tried again, whatever it is (guarantee N5).
-    Err(SendError::Transport { why: format!("the reply URL answered {}", response.status()) })
-}
-
-/// The error of a reply URL that sends elsewhere, and says where.
-fn redirected(response: &Response) -> SendError {
-    let (from, status) = (shown(response.url()), response.status().as_u16());
-    let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
-    let why = match location.and_then(|to| response.url().join(to).ok()) {
-        Some(to) if to.scheme() == "http" => format!(
-            "the reply URL {from} answers {status} and points to {to}, and the reply would be lost on \
-             the way; set the reply URL to {to}, or let {from} take it",
-            to = shown(&to)
-        ),
-        Some(to) => format!(
-            "the reply URL {from} answers {status} and points to {}, and only http:// can be posted to; \
-             set a reply URL that takes it itself",
-            shown(&to)
-        ),
-        None => format!(
-            "the reply URL {from} answers {status} and does not say where to; set a reply URL that takes \
-             it itself"
-        ),
-    };
-    SendError::Misconfigured { why }
-}
-
-/// A URL without what may be secret in it.
-fn shown(url: &Url) -> String {
-    let mut url = url.clone();
-    // They fail only where there is nothing to take away.
-    let _ = url.set_username("");
-    let _ = url.set_password(None);
-    url.set_query(None);
-    url.set_fragment(None);
-    url.into()
-}
-
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncReadExt;
-    use tokio::net::TcpListener;
-
     use super::*;
-    use crate::clock::BootInstant;
-    use crate::types::Fence;
 
-    fn delivery() -> Delivery {
-        Delivery {
-            id: "m1.1".to_owned(),
-            chat: ChatKey::new("demo", "c"),
-            in_reply_to: "m1".to_owned(),
-            text: "hello".to_owned(),
-            fence: Fence(1),
-            turn_seq: 0,
-            deadline: BootInstant::from_boot(Duration::from_secs(1)),
+    #[test]
+    fn report_p7_what_is_no_json_by_its_senders_word_is_told_so() {
+        let answer = |headers: &[(&str, &str)], body: &'static str| {
+            let headers = headers.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
+            let (method, path, query) = ("POST".to_owned(), String::new(), String::new());
+            let body = body.as_bytes().into();
+            other_kind(&WebhookRequest { method, path, query, headers, body })
+        };
+        let form = ("content-type", "application/x-www-form-urlencoded");
+        for (headers, body, wanted) in [
+            (&[("content-encoding", "gzip")][..], "..", "gzip"),
+            (&[form], "id=1&chat=a", "post JSON"),
+        ] {
+            let answer = answer(headers, body).unwrap();
+            let said = String::from_utf8(answer.body.to_vec()).unwrap();
+            assert!(answer.status == 415 && said.contains(wanted), "{said}");
         }
-    }
-
-    #[tokio::test]
-    async fn g3_a_reply_url_that_falls_silent_may_have_read_the_reply() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url: Url =
-            format!("http://{}/replies", listener.local_addr().unwrap()).parse().unwrap();
-        let client = client().unwrap();
-        let silent = tokio::spawn(async move {
-            let (mut connection, _) = listener.accept().await.unwrap();
-            let mut read = [0; 16];
-            connection.read_exact(&mut read).await.unwrap();
-        });
-        let told = reply(&url, &client, &delivery(), "hello".into()).await.unwrap_err();
-        assert!(matches!(told, SendError::OutcomeUnknown { .. }), "{told:?}");
-        // The listener is gone with its task: nobody can have read the next one.
-        silent.await.unwrap();
-        let told = reply(&url, &client, &delivery(), "hello".into()).await.unwrap_err();
-        assert!(matches!(told, SendError::Transport { .. }), "{told:?}");
+        // As curl calls JSON.
+        assert!(answer(&[form], " {\"id\":1}").is_none() && answer(&[], "x").is_none());
     }
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use whatsapp_rust::bot::{Bot, BotHandle};
 use whatsapp_rust::pair_code::PairCodeOptions;
+use whatsapp_rust::types::durability_hook::InboundMessage;
 use whatsapp_rust::types::events::{
     ConnectFailureReason, Event, EventHandler, EventInterest, EventKind,
 };
@@ -30,13 +31,14 @@ const UNLINKED: &str = "unlinked";
 /// How long a connection outlives the bot's intake, for what handlers still have to say.
 const LINGER: Duration = Duration::from_secs(30);
 /// What the client is to tell.
-const WANTED: [EventKind; 16] = [
+const WANTED: [EventKind; 17] = [
     EventKind::ClientOutdated,
     EventKind::ConnectFailure,
     EventKind::Connected,
     EventKind::ContactNumberChanged,
     EventKind::Disconnected,
     EventKind::LoggedOut,
+    EventKind::Messages,
     EventKind::PairError,
     EventKind::PairSuccess,
     EventKind::PairingCode,
@@ -73,6 +75,8 @@ struct Ear {
     whatsapp: WhatsAppWeb,
     link: Link,
     news: mpsc::UnboundedSender<News>,
+    /// Messages that came by way of the phone.
+    handed_over: mpsc::UnboundedSender<InboundMessage>,
 }
 
 /// A client at work. Dropped, it is disconnected and nothing is stored any more.
@@ -149,8 +153,10 @@ async fn connect(
     storage: Storage,
 ) -> Result<Connection, ProviderError> {
     let (sender, news) = mpsc::unbounded_channel();
-    let ear = Ear { whatsapp: whatsapp.clone(), link: link.clone(), news: sender };
+    let (handed_over, from_phone) = mpsc::unbounded_channel();
+    let ear = Ear { whatsapp: whatsapp.clone(), link: link.clone(), news: sender, handed_over };
     let intake = Intake { id: whatsapp.id.clone(), link: link.clone(), storage: storage.clone() };
+    let late = intake.clone();
     let caches = CacheConfig {
         // Edits, reactions and votes make no turn, so the secrets to read them by are not kept.
         msg_secret_policy: MsgSecretPolicy::BotOnly,
@@ -182,6 +188,7 @@ async fn connect(
     let bot = building.build().await.map_err(|error| whatsapp.fault(error))?;
     let client = bot.client();
     let raw = client.acquire_raw_node_forwarding();
+    tokio::spawn(late.take_from_phone(client.clone(), from_phone));
     whatsapp.outbound.by(client.clone());
     let outbound = whatsapp.outbound.clone();
     let running = bot.spawn();
@@ -267,6 +274,14 @@ impl EventHandler for Ear {
             Event::ContactNumberChanged(changed) => {
                 let chat = |jid: &Jid| self.whatsapp.chat(&jid.to_non_ad_string());
                 self.tell(News::Moved(chat(&changed.old_jid), chat(&changed.new_jid)));
+            }
+            Event::Messages(messages) => {
+                // The others were taken before this is told.
+                let by_phone = |one: &&InboundMessage| one.info.unavailable_request_id.is_some();
+                for message in messages.into_iter().filter(by_phone) {
+                    // The connection may be over.
+                    let _ = self.handed_over.send(message.clone());
+                }
             }
             Event::StreamReplaced(_) => self.tell(News::Over(Closed::Replaced)),
             Event::LoggedOut(out) if out.reason == ConnectFailureReason::AccountLocked => {

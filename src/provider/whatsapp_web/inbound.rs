@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
+use tokio::sync::mpsc;
 use whatsapp_rust::types::durability_hook::{InboundDurabilityHook, InboundMessage};
 use whatsapp_rust::wacore::proto_helpers::MessageExt;
 use whatsapp_rust::wacore::types::message::{EditAttribute, MessageInfo, MessageSource};
@@ -14,7 +15,7 @@ use whatsapp_rust::{Client, anyhow, async_trait};
 use super::storage::{Over, Row, Storage, named};
 use crate::provider::DeliverError;
 use crate::provider::batch::{BadItem, Batch};
-use crate::provider::link::Link;
+use crate::provider::link::{Link, Notice};
 use crate::types::{ChatKey, KEY_BYTES_MAX, Message};
 
 /// Says that a chat, or participant, was one by its anonymous id.
@@ -23,6 +24,7 @@ const BY_ID: &str = "by-id";
 const AGAIN: Duration = Duration::from_millis(100);
 
 /// Hands what comes in to the bot, and lets it be acknowledged after that.
+#[derive(Clone)]
 pub(crate) struct Intake {
     pub(crate) id: String,
     pub(crate) link: Link,
@@ -76,6 +78,22 @@ impl InboundDurabilityHook for Intake {
 }
 
 impl Intake {
+    /// Takes what could not be decrypted here and was handed over by the phone, one after another, until the
+    /// connection is over. The client has acknowledged it already, so what is not taken by then is told of.
+    pub(crate) async fn take_from_phone(
+        self,
+        client: Arc<Client>,
+        mut messages: mpsc::UnboundedReceiver<InboundMessage>,
+    ) {
+        while let Some(message) = messages.recv().await {
+            let at = format!("message {:?}", message.info.id);
+            if let Err(error) = self.on_messages(client.clone(), &[message]).await {
+                let why = format!("it came by way of the phone, and was not taken: {error}");
+                self.link.notice(&self.id, Notice::Bad(BadItem { at, why }));
+            }
+        }
+    }
+
     async fn unpack(&self, client: &Client, messages: &[InboundMessage]) -> anyhow::Result<Batch> {
         let mut batch = Batch::default();
         for InboundMessage { message, info, .. } in messages {
@@ -191,7 +209,7 @@ fn said(
         "sender": info.source.sender.to_non_ad_string(),
         "in_reply_to": context.and_then(|context| context.stanza_id.as_deref()),
     });
-    Ok(taken)
+    Ok(taken.with_received(&super::received::of(message.get_base_message())))
 }
 
 fn content(message: &wa::Message) -> Content<'_> {

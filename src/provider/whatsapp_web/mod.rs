@@ -42,8 +42,7 @@
 //! A turn is made by what others say or send, in private or in a group, where each participant has their
 //! own chat key. Chats and participants are named by phone number where that is known
 //! (`15550001@s.whatsapp.net`), else by the anonymous id (`…@lid`); a chat moves when its number becomes known
-//! or changes (guarantee B2). Media come without their content, as a
-//! kind and a caption. Edits, reactions, votes, status posts and what the account itself says make none.
+//! or changes (guarantee B2). Edits, reactions, votes, status posts and what the account itself says make none.
 //!
 //! # Linking
 //! With no session stored, the elected replica shows a QR code on its terminal, and [`Pairing`] steps
@@ -66,6 +65,7 @@ pub(crate) mod inbound;
 pub(crate) mod outbound;
 pub(crate) mod pairing;
 pub(crate) mod protocol;
+mod received;
 pub(crate) mod signal;
 pub(crate) mod socket;
 pub(crate) mod storage;
@@ -74,14 +74,16 @@ use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use whatsapp_rust::wacore::net::WHATSAPP_WEB_WS_URL;
 
+use super::api_client::ApiClient;
 use super::link::Link;
 use super::{
-    Capabilities, Closed, Delivery, Provider, ProviderError, SendError, SendLease, SentId, Webhook,
-    format,
+    Capabilities, Closed, Delivery, FileError, Provider, ProviderError, SendError, SendLease,
+    SentId, Webhook, format,
 };
-use crate::content::{Content, Kind, Platform, Unit};
+use crate::content::{Content, File, Kind, Platform, Unit};
 use crate::types::ChatKey;
 use outbound::Outbound;
 use pairing::OnPairing;
@@ -109,6 +111,8 @@ pub enum AfterUnlinked {
 pub struct WhatsAppWeb {
     id: String,
     url: String,
+    media_url: String,
+    media: ApiClient,
     version: Option<(u32, u32, u32)>,
     prekeys: Option<usize>,
     number: Option<String>,
@@ -129,6 +133,8 @@ impl WhatsAppWeb {
         Self {
             id: id.into(),
             url: WHATSAPP_WEB_WS_URL.to_owned(),
+            media_url: received::MEDIA_URL.to_owned(),
+            media: ApiClient::new(),
             version: None,
             prekeys: None,
             number: None,
@@ -142,6 +148,13 @@ impl WhatsAppWeb {
     #[must_use]
     pub fn base_url(mut self, url: impl Into<String>) -> Self {
         self.url = url.into();
+        self
+    }
+
+    /// Where the files of users are loaded from, instead of WhatsApp's media host: a fake.
+    #[must_use]
+    pub fn media_url(mut self, url: impl Into<String>) -> Self {
+        self.media_url = url.into().trim_end_matches('/').to_owned();
         self
     }
 
@@ -225,6 +238,15 @@ impl Provider for WhatsAppWeb {
         _lease: &SendLease,
     ) -> Result<SentId, SendError> {
         self.outbound.send(delivery, format::whatsapp(&content.as_runs())).await
+    }
+
+    async fn load_file(
+        &self,
+        _chat: &ChatKey,
+        file: &File,
+        bytes_max: u64,
+    ) -> Result<Bytes, FileError> {
+        received::load(&self.media, &self.media_url, file, bytes_max).await
     }
 
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {

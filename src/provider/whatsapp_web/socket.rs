@@ -137,7 +137,7 @@ pub(crate) struct Http(pub(crate) ApiClient);
 impl HttpClient for Http {
     async fn execute(&self, request: HttpRequest) -> anyhow::Result<HttpResponse> {
         if request.method != Method::GET.as_str() {
-            // Media, which this provider neither loads nor sends.
+            // An upload: this provider sends no files.
             return Err(io::Error::from(io::ErrorKind::Unsupported).into());
         }
         let headers: Vec<(&str, &str)> =

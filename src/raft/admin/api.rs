@@ -1,4 +1,4 @@
-//! `/cluster/*`: join, leave, yield-leader and status, as JSON (guarantees K1, N4).
+//! `/cluster/*`: join, leave, replace, yield-leader, snapshot and status, as JSON (guarantees K1, N4).
 //!
 //! Any node may be asked; what only the leader can do is passed on to it once. A status is always
 //! the asked node's own view.
@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Body;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
@@ -17,14 +18,18 @@ use serde::de::DeserializeOwned;
 use super::death_report;
 use super::messages::{
     DeathAnswer, DeathReport, JoinAnswer, JoinRequest, LeaveAnswer, LeaveRequest, Problem,
-    YieldAnswer, YieldRequest,
+    ReplaceAnswer, ReplaceRequest, SnapshotAnswer, YieldAnswer, YieldRequest,
 };
 use super::status::Status;
+use crate::raft::backup::write as write_backup;
 use crate::raft::member::{Leader, Member};
 use crate::raft::membership::change::{Applicant, MembershipError};
-use crate::raft::membership::{change, claim, levels};
-use crate::raft::node::shared::Inner;
-use crate::raft::transport::peers::Lane;
+use crate::raft::membership::{change, claim, levels, replace};
+use crate::raft::node::Node;
+use crate::raft::node::shared::NodeState;
+use crate::raft::storage::disk_space::bytes_below;
+use crate::raft::transport::peers::TrafficClass;
+use crate::raft::transport::raft_network::chunks;
 use crate::raft::transport::request_error::RequestError;
 use crate::raft::types::{Peer, Role};
 use crate::supervise::DEATH_PATH;
@@ -37,22 +42,68 @@ const PASS_WITHIN: Duration = Duration::from_secs(20);
 /// How long a report of a death waits to be committed: an election, and a little more. Whoever
 /// reports tells all nodes, and again.
 const DECLARE_WITHIN: Duration = Duration::from_secs(2);
+/// How long a backup waits until the node has all that the group has acknowledged.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(60);
 /// The longest a join is waited for.
 const WAIT_MS_MAX: u64 = 10 * 60_000;
 
 /// The routes for people and programs.
-pub(crate) fn routes() -> Router<Arc<Inner>> {
+pub(crate) fn routes() -> Router<Arc<NodeState>> {
     Router::new()
         .route("/cluster/status", get(status))
         .route("/cluster/join", post(join))
         .route("/cluster/leave", post(leave))
+        .route("/cluster/replace", post(replace_dead))
         .route("/cluster/yield-leader", post(yield_leader))
+        .route("/cluster/snapshot", post(snapshot))
+        .route("/cluster/backup", get(backup))
         .route(DEATH_PATH, post(declare_dead))
         .layer(DefaultBodyLimit::max(64 << 10))
 }
 
-pub(crate) async fn status(State(inner): State<Arc<Inner>>) -> (HeaderMap, Json<Status>) {
+pub(crate) async fn status(State(inner): State<Arc<NodeState>>) -> (HeaderMap, Json<Status>) {
     (claim::header(&inner), Json(inner.status_probed().await))
+}
+
+/// A copy of the whole group as this node has it, written to its disk first.
+async fn backup(State(inner): State<Arc<NodeState>>) -> Result<Body, Problem> {
+    let failed = |error: std::io::Error| {
+        let why = format!("the copy could not be written: {error}");
+        Problem::new(StatusCode::INSUFFICIENT_STORAGE, "no_copy", why)
+    };
+    let member = inner.member()?;
+    // All that was acknowledged before this is in it, also where this node is behind.
+    let caught_up = async {
+        let index = member.read_index().await?;
+        member.applied(index).await
+    };
+    tokio::time::timeout(CATCH_UP_WITHIN, caught_up).await.map_err(|_| {
+        let why = "this node is behind the others and does not catch up; ask another";
+        Problem::new(StatusCode::GATEWAY_TIMEOUT, "not_caught_up", why).later(1000)
+    })??;
+    if member.disk.is_short() {
+        return Err(failed(std::io::Error::other("this node is short of room; ask another")));
+    }
+    let (path, root) = (member.incoming_snapshot().map_err(failed)?, inner.options.dir.clone());
+    let (disk, last) = (member.disk.clone(), member.state.snapshot());
+    let (meta, state) = member.state.snapshot_meta();
+    let written = crate::env::off_thread(move || {
+        let bytes = last.map_or(0, |(_, bytes)| bytes) + bytes_below(&root.join("blobs"));
+        if !disk.bears("a backup", bytes) {
+            return Err(std::io::Error::other(format!(
+                "it has about {} MiB, and this node has no room for it; free some space, or ask \
+                 another",
+                bytes.div_ceil(1 << 20)
+            )));
+        }
+        let written = write_backup(&path, &root, &meta, &state);
+        let file = written.and_then(|()| std::fs::File::open(&path));
+        // What has it open reads it to its end.
+        let _ = std::fs::remove_file(&path);
+        file
+    });
+    let file = written.await.map_err(std::io::Error::other).map_err(failed)?.map_err(failed)?;
+    Ok(Body::from_stream(chunks(tokio::fs::File::from_std(file))))
 }
 
 fn taken<T>(body: Result<Json<T>, JsonRejection>) -> Result<T, Problem> {
@@ -76,7 +127,7 @@ const LEADER_WITHIN: Duration = Duration::from_secs(2);
 
 /// Passes a request on to the leader, unless that is this node.
 async fn at_leader<Q: Serialize, A: DeserializeOwned>(
-    inner: &Inner,
+    inner: &NodeState,
     headers: &HeaderMap,
     path: &str,
     request: &Q,
@@ -104,23 +155,23 @@ async fn at_leader<Q: Serialize, A: DeserializeOwned>(
 }
 
 async fn pass<Q: Serialize, A: DeserializeOwned>(
-    inner: &Inner,
+    inner: &NodeState,
     address: &str,
     path: &str,
     (request, level): (&Q, Option<&HeaderValue>),
     within: Duration,
 ) -> Result<A, Problem> {
     let lost = |why: String| {
-        let message = format!("the leader at {address} did not answer: {why}; ask again");
+        let message = format!("the node at {address} did not answer: {why}; ask again");
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "leader_lost", message).later(500)
     };
     let url = format!("http://{address}{path}");
-    let passed = inner.clients.of(Lane::Forward).post(url).header(HOP, "1").timeout(within);
+    let passed = inner.clients.requests().post(url).header(HOP, "1").timeout(within);
     let passed = match level {
         Some(level) => passed.header(levels::HEADER, level),
         None => passed,
     };
-    let response = inner.clients.send(passed.json(request)).await;
+    let response = inner.clients.send(TrafficClass::Forward, passed.json(request)).await;
     let response = response.map_err(|error| lost(error.why().to_owned()))?;
     let status = response.status();
     let body =
@@ -128,7 +179,14 @@ async fn pass<Q: Serialize, A: DeserializeOwned>(
     if status.is_success() {
         return serde_json::from_slice(&body).map_err(|error| lost(error.to_string()));
     }
-    let problem = serde_json::from_slice::<Problem>(&body).map_err(|e| lost(e.to_string()))?;
+    let problem = serde_json::from_slice::<Problem>(&body).map_err(|error| match status {
+        StatusCode::NOT_FOUND => {
+            let why =
+                format!("the program of the node at {address} is too old for that; upgrade it");
+            Problem::new(status, "unknown_path", why)
+        }
+        _ => lost(error.to_string()),
+    })?;
     Err(Problem { status: status.as_u16(), ..problem })
 }
 
@@ -145,7 +203,7 @@ fn check_address(address: &str) -> Result<(), Problem> {
 }
 
 async fn join(
-    State(inner): State<Arc<Inner>>,
+    State(inner): State<Arc<NodeState>>,
     headers: HeaderMap,
     body: Result<Json<JoinRequest>, JsonRejection>,
 ) -> Result<Json<JoinAnswer>, Problem> {
@@ -220,7 +278,7 @@ async fn wait_for_vote(
 }
 
 async fn leave(
-    State(inner): State<Arc<Inner>>,
+    State(inner): State<Arc<NodeState>>,
     headers: HeaderMap,
     body: Result<Json<LeaveRequest>, JsonRejection>,
 ) -> Result<Json<LeaveAnswer>, Problem> {
@@ -250,8 +308,73 @@ async fn leave(
     Ok(Json(LeaveAnswer { node_id: id, voters: left.voters, warning: left.warning }))
 }
 
+async fn replace_dead(
+    State(inner): State<Arc<NodeState>>,
+    headers: HeaderMap,
+    body: Result<Json<ReplaceRequest>, JsonRejection>,
+) -> Result<Json<ReplaceAnswer>, Problem> {
+    let request = taken(body)?;
+    let path = "/cluster/replace";
+    let member = match at_leader(&inner, &headers, path, &request, PASS_WITHIN).await? {
+        Turn::Mine(member) => member,
+        Turn::Done(answer) => return Ok(Json(answer)),
+    };
+    let ReplaceRequest { node_id, by, membership } = request;
+    let replaced = replace::replace(&member, node_id, by, membership).await?;
+    Ok(Json(ReplaceAnswer { node_id, by: replaced.by, voters: replaced.voters }))
+}
+
+/// How long a snapshot is waited for; a large one goes on after that.
+const SNAPSHOT_WITHIN: Duration = Duration::from_secs(110);
+/// A request that came while another snapshot was built is dropped, so it is made again.
+const SNAPSHOT_AGAIN: Duration = Duration::from_secs(1);
+
+/// Builds a snapshot of all that this node has applied, and says how large it is.
+async fn snapshot(State(inner): State<Arc<NodeState>>) -> Result<Json<SnapshotAnswer>, Problem> {
+    let member = inner.member()?;
+    if member.disk.is_short() {
+        let why = "this node is short of room and builds no snapshot; make room, or ask another";
+        return Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, "no_room", why));
+    }
+    let wanted = member.data().last_applied.map_or(0, |at| at.index());
+    let (began, mut asked) = (member.clock.now(), None);
+    loop {
+        let now = member.clock.now();
+        if let Some((index, bytes)) = member.state.snapshot().filter(|(index, _)| *index >= wanted)
+        {
+            return Ok(Json(SnapshotAnswer { node_id: member.id(), index, bytes }));
+        }
+        if now - began > SNAPSHOT_WITHIN {
+            let why = "the snapshot is still being written; the node's log says if it fails";
+            return Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "not_written", why).later(1000));
+        }
+        if asked.is_none_or(|asked| now - asked > SNAPSHOT_AGAIN) {
+            asked = Some(now);
+            if member.raft.trigger().snapshot().await.is_err() {
+                return Err(member.no_quorum().into());
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+impl Node {
+    /// Passes what concerns another member on to its cluster listener, once.
+    pub(crate) async fn ask_member<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        id: NodeId,
+        path: &str,
+        request: &Q,
+        within: Duration,
+    ) -> Result<A, Problem> {
+        let address = self.inner.member()?.address_of(id);
+        let address = address.ok_or(MembershipError::UnknownNode { id })?;
+        pass(&self.inner, &address, path, (request, None), within).await
+    }
+}
+
 async fn yield_leader(
-    State(inner): State<Arc<Inner>>,
+    State(inner): State<Arc<NodeState>>,
     headers: HeaderMap,
     body: axum::body::Bytes,
 ) -> Result<Json<YieldAnswer>, Problem> {
@@ -272,7 +395,7 @@ async fn yield_leader(
 }
 
 async fn declare_dead(
-    State(inner): State<Arc<Inner>>,
+    State(inner): State<Arc<NodeState>>,
     body: Result<Json<DeathReport>, JsonRejection>,
 ) -> Result<Json<DeathAnswer>, Problem> {
     let report = taken(body)?;

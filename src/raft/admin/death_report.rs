@@ -13,7 +13,7 @@ use openraft::async_runtime::WatchReceiver;
 use crate::group::{ExecuteError, Unavailable};
 use crate::machine::Command;
 use crate::raft::member::Member;
-use crate::raft::node::shared::Inner;
+use crate::raft::node::shared::NodeState;
 use crate::supervise::Contacts;
 use crate::types::ProcessToken;
 
@@ -23,7 +23,7 @@ const DECLARE_WITHIN: Duration = Duration::from_secs(5);
 const AGAIN: Duration = Duration::from_millis(200);
 
 /// Starts what a member does about processes.
-pub(crate) fn spawn(inner: &Arc<Inner>, member: &Arc<Member>) {
+pub(crate) fn spawn(inner: &Arc<NodeState>, member: &Arc<Member>) {
     let declare = declare_predecessors(inner.clone(), member.clone());
     let introduce = introduce(inner.clone(), member.clone());
     let stop = inner.stop.clone();
@@ -37,7 +37,7 @@ pub(crate) fn spawn(inner: &Arc<Inner>, member: &Arc<Member>) {
 }
 
 /// Declares the processes dead that had this directory open, until the group has heard it.
-async fn declare_predecessors(inner: Arc<Inner>, member: Arc<Member>) {
+async fn declare_predecessors(inner: Arc<NodeState>, member: Arc<Member>) {
     let Ok(dir) = inner.dir() else { return };
     let predecessors = dir.predecessors();
     for process in &predecessors {
@@ -48,8 +48,7 @@ async fn declare_predecessors(inner: Arc<Inner>, member: Arc<Member>) {
         tracing::info!(%process, "the process before this one is dead; the group knows");
     }
     if !predecessors.is_empty()
-        && let Ok(Err(error)) =
-            crate::outside::off_thread(move || dir.predecessors_declared()).await
+        && let Ok(Err(error)) = crate::env::off_thread(move || dir.predecessors_declared()).await
     {
         tracing::debug!(%error, "the dead will be declared once more");
     }
@@ -72,17 +71,20 @@ pub(crate) async fn declare(
 }
 
 /// Keeps the supervisor informed of whom to tell when this process has died.
-async fn introduce(inner: Arc<Inner>, member: Arc<Member>) {
+async fn introduce(inner: Arc<NodeState>, member: Arc<Member>) {
     let Some(link) = inner.link.clone() else { return };
     let mut metrics = member.raft.server_metrics();
+    let mut keys = inner.options.tls.changes();
     loop {
+        link.encrypt(&inner.options.tls);
         link.introduce(Contacts {
-            secret: inner.options.secret.reveal().to_owned(),
+            secret: inner.options.secret.in_use().to_string(),
             own: inner.options.advertise.clone(),
             peers: member.known_peers().into_iter().map(|peer| peer.address).collect(),
         });
-        if metrics.changed().await.is_err() {
-            return;
+        tokio::select! {
+            changed = metrics.changed() => if changed.is_err() { return },
+            () = keys.next() => {}
         }
     }
 }

@@ -5,18 +5,18 @@ use crate::machine::{Machine, SessionKind};
 use crate::raft::member::{Leader, Member};
 use crate::raft::membership::tolerance;
 use crate::raft::node::Node;
-use crate::raft::node::shared::Inner;
-use crate::raft::transport::peers::{CallError, Lane, REACHABLE};
+use crate::raft::node::shared::NodeState;
+use crate::raft::transport::peers::{CallError, REACHABLE, TrafficClass};
 use crate::raft::transport::wire::{ReadIndex, ReadIndexAnswer};
 use crate::raft::types::{LogId, Peer, Role, StoredMembership};
 use crate::types::NodeId;
 
-impl Inner {
+impl NodeState {
     /// See [`Status`].
     pub(crate) fn status(&self) -> Status {
         let Ok(member) = self.member() else {
             return Status {
-                cluster_id: None,
+                cluster_id: self.cluster_id.lock().as_ref().map(|id| id.to_string()),
                 node_id: None,
                 name: self.options.name.clone(),
                 role: Role::Learner,
@@ -70,21 +70,26 @@ impl Inner {
         }
     }
 
-    /// As [`Inner::status`], with a question to every other member: two followers do not talk to each
+    /// As [`NodeState::status`], with a question to every other member: two followers do not talk to each
     /// other, and what was heard a moment ago may be past. An open port is no answer either: another
     /// member may have come to that address.
     pub(crate) async fn status_probed(&self) -> Status {
         let mut status = self.status();
         let Ok(member) = self.member() else { return status };
+        if let Some(own) = status.nodes.iter_mut().find(|node| node.id == member.id()) {
+            // What it would answer the others.
+            own.reachable = member.role() == Role::Leader || !member.disk.is_short();
+        }
         let others = status.nodes.iter_mut().filter(|node| node.id != member.id());
         let ask = others.map(|node| async {
             let Some(address) = member.address_of(node.id) else { return };
             let to = (node.id, address.as_str());
-            let asked = member.peers.call(Lane::Beat, to, "/raft/read-index", &ReadIndex, ASK);
+            let asked =
+                member.peers.call(TrafficClass::Beat, to, "/raft/read-index", &ReadIndex, ASK);
             let answer: Result<ReadIndexAnswer, CallError> = asked.await;
             match answer {
                 Ok(_) => node.reachable = true,
-                // Nobody is there, or somebody else.
+                // Nobody is there, or somebody else, or its disk is full.
                 Err(error) if error.not_executed() => node.reachable = false,
                 // It may be busy; then it counts when it was heard.
                 Err(_) => {}
@@ -96,6 +101,16 @@ impl Inner {
 }
 
 impl Node {
+    /// As [`Node::status`], with a question to every other member.
+    pub(crate) async fn status_probed(&self) -> Status {
+        self.inner.status_probed().await
+    }
+
+    /// Whether it leads the group.
+    pub(crate) fn leads(&self) -> bool {
+        self.inner.member().is_ok_and(|member| member.leader() == Leader::Here)
+    }
+
     /// How often this process has read all of its state on disk again, and how often it was not what
     /// had been written (it is written anew, then). Once an hour.
     pub fn scrubbed(&self) -> (u64, u64) {

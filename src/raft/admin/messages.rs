@@ -30,6 +30,8 @@ pub struct Problem {
 impl Problem {
     /// The code for a node whose data directory is a copy of one that is in use.
     pub(crate) const COPIED: &str = "copied_directory";
+    /// The code for a node that asks for an id which it does not have.
+    pub(crate) const ID_NOT_FREE: &str = "node_id_not_free";
 
     pub(crate) fn new(status: StatusCode, error: &str, message: impl Into<String>) -> Self {
         let status = status.as_u16();
@@ -82,11 +84,17 @@ impl From<MembershipError> for Problem {
             MembershipError::Unconfirmed { .. } => {
                 Self::new(StatusCode::SERVICE_UNAVAILABLE, "unconfirmed", message).later(1000)
             }
-            MembershipError::IdNotFree { .. } => conflict("node_id_not_free"),
+            MembershipError::IdNotFree { .. } => conflict(Self::ID_NOT_FREE),
             MembershipError::LastVoter { .. } => conflict("last_voter"),
             MembershipError::WouldLoseQuorum { .. } => conflict("would_lose_quorum"),
             MembershipError::MembershipChanged { .. } => conflict("membership_changed"),
             MembershipError::NoSuccessor { .. } => conflict("no_successor"),
+            MembershipError::Alive { .. } => conflict("node_alive"),
+            MembershipError::NoNewcomer { .. } => conflict("no_newcomer"),
+            MembershipError::SeveralNewcomers { .. } => conflict("several_newcomers"),
+            MembershipError::NotCaughtUp { .. } => {
+                Self::new(StatusCode::CONFLICT, "not_caught_up", message).later(200)
+            }
             MembershipError::Full => conflict("group_full"),
             MembershipError::ProgramTooOld { .. } => conflict("program_too_old"),
         }
@@ -153,6 +161,42 @@ pub struct LeaveAnswer {
     /// Set where the group is weaker than it should be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+}
+
+/// `POST /cluster/replace`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReplaceRequest {
+    /// The dead node. It leaves the group.
+    pub node_id: NodeId,
+    /// Who takes its place: a member; the only one without a vote where nobody is named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<NodeId>,
+    /// Log index of the membership the request was made for: refused where another came since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub membership: Option<u64>,
+}
+
+/// The answer to a replacement.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplaceAnswer {
+    /// Who left.
+    pub node_id: NodeId,
+    /// Who has its place.
+    pub by: NodeId,
+    /// Who votes now.
+    pub voters: Vec<NodeId>,
+}
+
+/// The answer to `POST /cluster/snapshot`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotAnswer {
+    /// Whose it is.
+    pub node_id: NodeId,
+    /// The last log index that is in it.
+    pub index: u64,
+    /// Its size.
+    pub bytes: u64,
 }
 
 /// `POST /cluster/yield-leader`; the body may be empty.

@@ -20,7 +20,8 @@ pub struct NodeStatus {
     pub address: String,
     /// What it does.
     pub role: Role,
-    /// Whether this node spoke with it lately.
+    /// Whether this node spoke with it lately. Where `GET /cluster/status` says so, it also takes entries:
+    /// its disk is not full.
     pub reachable: bool,
     /// The level of commands its program knows, as it told this node; `None` where it has not. Two
     /// followers do not talk to each other, so the leader's view is the whole one.
@@ -71,7 +72,8 @@ pub struct TurnCounts {
 /// The whole picture.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// The group's id; `None` before this node belongs to one.
+    /// The group's id; `None` before this node belongs to one. It stays while the node shuts down, and
+    /// while one whose data was set aside waits to be taken in again.
     pub cluster_id: Option<String>,
     /// This node's id; `None` as above.
     pub node_id: Option<NodeId>,
@@ -119,6 +121,29 @@ impl Status {
         let gone = self.nodes.iter().filter_map(|node| Some((node.name.as_str(), node.gone_s?)));
         self.failure_tolerance.map(|failures| liveness::in_words(failures, gone))
     }
+
+    /// Whether the group goes on without a node; if not, why.
+    pub fn goes_on_without(&self, id: NodeId) -> Result<(), String> {
+        let voters: Vec<_> = self.nodes.iter().filter(|node| node.role != Role::Learner).collect();
+        let left: Vec<&str> = voters
+            .iter()
+            .filter(|node| node.id != id && node.reachable && node.gone_s.is_none())
+            .map(|node| node.name.as_str())
+            .collect();
+        let majority = voters.len() / 2 + 1;
+        if self.nodes.len() == 1 {
+            return Err("it is the only node, and nobody would serve".to_owned());
+        }
+        if voters.iter().all(|node| node.id != id) || left.len() >= majority {
+            return Ok(());
+        }
+        Err(format!(
+            "{majority} of {} voters have to be there, and {} would be: {}",
+            voters.len(),
+            left.len(),
+            left.join(", ")
+        ))
+    }
 }
 
 /// Whether a node serves, for `/readyz` (guarantee K7).
@@ -139,3 +164,36 @@ impl Readiness {
 
 /// How long a member is given to answer whether it is there.
 pub(crate) const ASK: Duration = Duration::from_millis(250);
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn l7_a_node_may_stop_where_a_majority_is_left() {
+        let status = |nodes: &[(u64, &str, bool)]| {
+            let nodes = nodes.iter().map(|(id, role, reachable)| {
+                json!({ "id": id, "name": format!("n{id}"), "address": "a:1", "role": role, "reachable": reachable })
+            });
+            let nodes: Vec<Value> = nodes.collect();
+            let status = json!({
+                "cluster_id": "c", "node_id": 1, "name": "n1", "role": "leader", "term": 1, "leader": 1,
+                "applied": 1, "committed": 1, "state_marks": [], "nodes": nodes, "sessions": [], "leads": [],
+                "turns": { "held": 0, "waiting": 0 },
+            });
+            Status::deserialize(&status).unwrap()
+        };
+        let whole = status(&[(1, "leader", true), (2, "follower", true), (3, "follower", true)]);
+        assert!((1..=3).all(|id| whole.goes_on_without(id).is_ok()));
+        let one_gone =
+            status(&[(1, "leader", true), (2, "follower", true), (3, "follower", false)]);
+        let why = one_gone.goes_on_without(2).unwrap_err();
+        assert!(why.contains("2 of 3") && why.contains("1 would be: n1"), "{why}");
+        assert!(one_gone.goes_on_without(3).is_ok(), "it is gone already");
+        assert!(status(&[(1, "leader", true)]).goes_on_without(1).is_err());
+        let learner = status(&[(1, "leader", true), (2, "learner", true)]);
+        assert!(learner.goes_on_without(2).is_ok() && learner.goes_on_without(1).is_err());
+    }
+}

@@ -24,7 +24,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 
 use super::exchange;
-use crate::outside;
+use crate::env;
 use crate::raft::member::Member;
 use crate::raft::types::{LogId, Vote};
 use crate::types::NodeId;
@@ -111,7 +111,7 @@ pub(crate) async fn run(member: &Member, dead: Vote) {
         if now == from {
             transfer(member, from, member.id(), pace.again_max).await;
         }
-        let within = outside::between(pace.again_min, pace.again_max);
+        let within = env::between(pace.again_min, pace.again_max);
         if elected(member, dead, within).await {
             return;
         }

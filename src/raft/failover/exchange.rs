@@ -8,15 +8,15 @@ use axum::extract::State;
 
 use super::suspicion::{Claim, Opinion, Suspicion};
 use crate::raft::member::Member;
-use crate::raft::node::shared::Inner;
-use crate::raft::transport::peers::Lane;
-use crate::raft::transport::rpc::{Answer, Asked, answer};
+use crate::raft::node::shared::NodeState;
+use crate::raft::transport::peers::TrafficClass;
+use crate::raft::transport::rpc::{RpcRequest, RpcResult, answer};
 use crate::raft::types::Vote;
 use crate::types::NodeId;
 
 /// `POST /raft/suspect`.
-pub(crate) async fn suspect(State(inner): State<Arc<Inner>>, body: Bytes) -> Answer {
-    let asked = Asked::<Suspicion>::open(&inner, &body).await?;
+pub(crate) async fn suspect(State(inner): State<Arc<NodeState>>, body: Bytes) -> RpcResult {
+    let asked = RpcRequest::<Suspicion>::open(&inner, &body).await?;
     let member = &asked.member;
     member.suspicions.heard(asked.from.from, asked.question, member.clock.now());
     let suspects = member.suspicions.claim(asked.question.of) != Claim::Asks;
@@ -36,7 +36,7 @@ pub(crate) async fn ask(
     let said = Suspicion { of, claim, last_log: member.data().last_log };
     let to = (peer, address.as_str());
     let asked = member.clock.now();
-    let call = member.peers.call(Lane::Beat, to, "/raft/suspect", &said, within);
+    let call = member.peers.call(TrafficClass::Beat, to, "/raft/suspect", &said, within);
     match call.await {
         Ok(opinion) => {
             if claim != Claim::Asks {

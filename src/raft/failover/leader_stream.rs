@@ -29,10 +29,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::Kind;
 use crate::raft::member::Member;
-use crate::raft::node::shared::Inner;
-use crate::raft::transport::peers::Lane;
+use crate::raft::node::shared::NodeState;
+use crate::raft::transport::peers::TrafficClass;
 use crate::raft::transport::request_error::RequestError;
-use crate::raft::transport::rpc::{Answer, Asked};
+use crate::raft::transport::rpc::{RpcRequest, RpcResult};
 use crate::raft::transport::wire;
 use crate::raft::types::Vote;
 use crate::types::{NodeId, ProcessToken};
@@ -56,8 +56,8 @@ pub(crate) struct Hello {
 }
 
 /// `POST /raft/attend`.
-pub(crate) async fn attend(State(inner): State<Arc<Inner>>, body: Bytes) -> Answer {
-    let asked = Asked::<Attend>::open(&inner, &body).await?;
+pub(crate) async fn attend(State(inner): State<Arc<NodeState>>, body: Bytes) -> RpcResult {
+    let asked = RpcRequest::<Attend>::open(&inner, &body).await?;
     let header = asked.member.peers.header(asked.from.from);
     let hello = wire::seal(Kind::Response, &header, &Hello { process: inner.process });
     let mut frame = (hello.len() as u32).to_le_bytes().to_vec();
@@ -134,9 +134,9 @@ async fn open(
         .address_of(leader)
         .ok_or_else(|| Failed::Otherwise("the membership does not name it".to_owned()))?;
     let body = wire::seal(Kind::Request, &member.peers.header(leader), &Attend);
-    let request = member.peers.client(Lane::Attend).post(format!("http://{address}/raft/attend"));
+    let request = member.peers.requests().post(format!("http://{address}/raft/attend"));
     let greeted = async {
-        let response = member.peers.send(request.body(body)).await;
+        let response = member.peers.send(TrafficClass::Attend, request.body(body)).await;
         let mut response = response.map_err(|lost| match lost {
             RequestError::Refused(_) => Failed::Refused,
             other => Failed::Otherwise(other.why().to_owned()),

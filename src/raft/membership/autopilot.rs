@@ -19,6 +19,9 @@ use std::collections::BTreeSet;
 
 use crate::types::NodeId;
 
+/// In a group of so many members nobody could take a vote over, and none can be spared.
+pub(super) const MEMBERS_FEW: usize = 3;
+
 /// The most voters.
 pub(crate) const VOTERS_MAX: usize = 5;
 /// Fewer are only left where somebody took the others out by hand.

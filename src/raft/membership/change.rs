@@ -95,6 +95,35 @@ pub(crate) enum MembershipError {
         /// The leader.
         id: NodeId,
     },
+    /// Only a dead node is replaced.
+    #[error(
+        "node {id} answers, or did a moment ago, so it is not replaced: stop it for good first, or take it out with \
+         `botmesh leave {id}`"
+    )]
+    Alive {
+        /// The node.
+        id: NodeId,
+    },
+    /// Nobody is there to take the place.
+    #[error(
+        "no node is there to take the place of node {id}; start one with `botmesh join`, and ask again"
+    )]
+    NoNewcomer {
+        /// The dead node.
+        id: NodeId,
+    },
+    /// It is not known which one is meant.
+    #[error("any of the nodes {ids:?} could take the place; say which")]
+    SeveralNewcomers {
+        /// Those that do not vote.
+        ids: Vec<NodeId>,
+    },
+    /// The new one lacks what a voter needs.
+    #[error("node {id} has not caught up yet, or does not answer; ask again in a moment")]
+    NotCaughtUp {
+        /// The new node.
+        id: NodeId,
+    },
     /// Too many members.
     #[error("the group has {MEMBERS_MAX} members, the most it takes; let one leave first")]
     Full,
@@ -145,7 +174,9 @@ pub(crate) struct Left {
 /// The membership in effect, once it is committed and not joint. A joint one that an earlier
 /// leader left behind is flattened: its second step died with that leader. The caller holds
 /// [`Member::change`], so no change of this leader is half-way.
-async fn settled(member: &Member) -> Result<Arc<StoredMembership>, MembershipError> {
+pub(super) async fn committed_membership(
+    member: &Member,
+) -> Result<Arc<StoredMembership>, MembershipError> {
     let mut metrics = member.raft.server_metrics();
     let wait = async {
         loop {
@@ -175,7 +206,7 @@ async fn settled(member: &Member) -> Result<Arc<StoredMembership>, MembershipErr
 }
 
 /// Makes one change on top of `seen`.
-async fn change(
+pub(super) async fn change(
     member: &Member,
     seen: &StoredMembership,
     change: ChangeMembers<NodeId, Peer>,
@@ -200,7 +231,7 @@ async fn change(
     }
 }
 
-fn voters(membership: &StoredMembership) -> BTreeSet<NodeId> {
+pub(super) fn voters(membership: &StoredMembership) -> BTreeSet<NodeId> {
     membership.membership().voter_ids().collect()
 }
 
@@ -211,7 +242,7 @@ pub(crate) async fn admit(
     applicant: Applicant,
 ) -> Result<NodeId, MembershipError> {
     let _one_at_a_time = member.change.lock().await;
-    let seen = settled(member).await?;
+    let seen = committed_membership(member).await?;
     let mut nodes = seen.membership().nodes();
     // Whoever comes in the place of a member is never answered with that member's id (guarantee K3).
     let same = |(id, known): &(&NodeId, &Peer)| {
@@ -261,7 +292,7 @@ pub(crate) async fn leave(
     made_for: Option<u64>,
 ) -> Result<Left, MembershipError> {
     let _one_at_a_time = member.change.lock().await;
-    let seen = settled(member).await?;
+    let seen = committed_membership(member).await?;
     let found = seen.log_id().map_or(0, |at| at.index());
     if let Some(expected) = made_for
         && expected != found
@@ -291,7 +322,7 @@ pub(crate) async fn leave(
     }
     change(member, &seen, ChangeMembers::ReplaceAllVoters(left.clone()), false).await?;
     // Four voters are left where five were: the answer names those that stay.
-    let seen = settled(member).await;
+    let seen = committed_membership(member).await;
     if let Ok(seen) = &seen
         && adjust(member, seen).await.is_ok()
     {
@@ -432,7 +463,7 @@ pub(crate) async fn tend(member: Arc<Member>) {
 
 async fn tend_once(member: &Member) -> Result<(), MembershipError> {
     let one_at_a_time = member.change.lock().await;
-    let seen = settled(member).await?;
+    let seen = committed_membership(member).await?;
     if adjust(member, &seen).await? == Adjusted::HandOn {
         drop(one_at_a_time);
         yield_leader(member, None, member.timing.election_max * 3).await?;
@@ -442,7 +473,7 @@ async fn tend_once(member: &Member) -> Result<(), MembershipError> {
 
 /// What came of a look at who votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Adjusted {
+pub(super) enum Adjusted {
     /// It is as it should be, as far as this leader can bring it about.
     Done,
     /// This leader is to lose its own vote; another one has to take it.
@@ -450,7 +481,10 @@ enum Adjusted {
 }
 
 /// Makes one change, where one is due. The caller holds [`Member::change`].
-async fn adjust(member: &Member, seen: &StoredMembership) -> Result<Adjusted, MembershipError> {
+pub(super) async fn adjust(
+    member: &Member,
+    seen: &StoredMembership,
+) -> Result<Adjusted, MembershipError> {
     let seats = tolerance::seats(member, seen);
     if autopilot::is_at_stake(&seats) && tolerance::stops_settle(member) {
         return Ok(Adjusted::Done);

@@ -28,9 +28,9 @@ use crate::raft::admin::messages::JoinRequest;
 use crate::raft::admin::status::Status;
 use crate::raft::error::NodeError;
 use crate::raft::member::Member;
-use crate::raft::node::shared::Inner;
+use crate::raft::node::shared::NodeState;
 use crate::raft::storage::data_dir::{DataDir, Identity};
-use crate::raft::transport::peers::{Clients, Lane};
+use crate::raft::transport::peers::{Clients, TrafficClass};
 use crate::raft::transport::wire::{Header, Refusal};
 use crate::types::NodeId;
 use crate::watch;
@@ -53,7 +53,7 @@ impl Claims {
     /// The outcome for this member at this address, once there is one. `None` where this node stops.
     pub(crate) async fn outcome(
         &self,
-        inner: &Inner,
+        inner: &NodeState,
         member: &Arc<Member>,
         id: NodeId,
         claimed: &str,
@@ -81,7 +81,7 @@ impl Claims {
 }
 
 /// Starts looking into a claim.
-fn begin(inner: &Inner, member: &Arc<Member>, id: NodeId, claimed: &str) -> Outcomes {
+fn begin(inner: &NodeState, member: &Arc<Member>, id: NodeId, claimed: &str) -> Outcomes {
     let (sender, outcomes) = watch::channel(None);
     let (clients, member, claimed) = (inner.clients.clone(), member.clone(), claimed.to_owned());
     let stop = inner.stop.clone();
@@ -165,8 +165,8 @@ async fn ask(clients: &Clients, cluster: Uuid, id: NodeId, address: &str) -> Fou
 /// it has another secret.
 async fn status(clients: &Clients, address: &str) -> Option<(Option<Status>, Option<String>)> {
     let url = format!("http://{address}/cluster/status");
-    let request = clients.of(Lane::Forward).get(url).timeout(ASK_WITHIN);
-    let response = clients.send(request).await.ok()?;
+    let request = clients.requests().get(url).timeout(ASK_WITHIN);
+    let response = clients.send(TrafficClass::Forward, request).await.ok()?;
     if response.status() == StatusCode::UNAUTHORIZED {
         return Some((None, None));
     }
@@ -177,7 +177,7 @@ async fn status(clients: &Clients, address: &str) -> Option<(Option<Status>, Opt
 
 /// Which member of a group answers at an address, and where it says it is.
 pub(crate) async fn member_at(
-    inner: &Inner,
+    inner: &NodeState,
     cluster: Uuid,
     address: &str,
 ) -> Option<(NodeId, String)> {
@@ -188,7 +188,7 @@ pub(crate) async fn member_at(
 }
 
 /// What this node says of itself with its status.
-pub(crate) fn header(inner: &Inner) -> HeaderMap {
+pub(crate) fn header(inner: &NodeState) -> HeaderMap {
     let original = inner.dir().is_ok_and(|dir| dir.origin().is_original());
     let said = match original {
         true => format!("{} {ORIGINAL}", inner.options.advertise),
@@ -201,7 +201,7 @@ pub(crate) fn header(inner: &Inner) -> HeaderMap {
 
 /// Before a new process of a member is taken for it.
 pub(crate) async fn check(
-    inner: &Inner,
+    inner: &NodeState,
     member: &Arc<Member>,
     from: &Header,
 ) -> Result<(), Refusal> {
@@ -224,7 +224,7 @@ pub(crate) async fn check(
 /// ends then. A member moved with a copy of its disk leaves such a directory behind, and both count their
 /// boots from the same number. Believes nothing: a directory that is refused stays so.
 pub(crate) async fn tell_copy(
-    inner: &Inner,
+    inner: &NodeState,
     member: &Member,
     from: &Header,
     refusal: Refusal,
@@ -245,7 +245,7 @@ pub(crate) async fn tell_copy(
 /// Before a member is moved to another address, or replaced by a node at another address, as a join
 /// asks. In words, where the member runs at the address that is known.
 pub(crate) async fn check_join(
-    inner: &Inner,
+    inner: &NodeState,
     member: &Arc<Member>,
     request: &JoinRequest,
 ) -> Result<(), String> {
@@ -269,7 +269,7 @@ pub(crate) async fn check_join(
 /// Refuses to start on a copy of a directory that is in use. Says nothing of itself to anybody: whoever
 /// runs an older program would believe it.
 pub(crate) async fn refuse_copy(
-    inner: &Inner,
+    inner: &NodeState,
     dir: &DataDir,
     own: &Identity,
 ) -> Result<(), NodeError> {

@@ -10,7 +10,7 @@ use crate::raft::error::NodeError;
 use crate::raft::storage::data_dir::DataDir;
 use crate::raft::storage::files::OpenError;
 use crate::types::NodeId;
-use crate::{outside, watch};
+use crate::{env, watch};
 
 /// How long an outcome is kept. Whoever comes later may be another process.
 pub(crate) const KEPT: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ pub(crate) struct Claims {
 /// is not marked: it may be the copy that was believed wrongly.
 pub(crate) async fn refused(dir: &DataDir, why: String) -> NodeError {
     let (marked, reason) = (dir.clone(), why.clone());
-    let done = outside::off_thread(move || match marked.origin().is_original() {
+    let done = env::off_thread(move || match marked.origin().is_original() {
         true => Ok(()),
         false => marked.mark_copied(&reason),
     })

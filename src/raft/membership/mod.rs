@@ -7,6 +7,7 @@ pub(crate) mod claim;
 pub(crate) mod claim_outcome;
 pub(crate) mod levels;
 pub(crate) mod liveness;
+pub(crate) mod replace;
 pub(crate) mod stopping;
 pub(crate) mod tolerance;
 pub(crate) mod versions;

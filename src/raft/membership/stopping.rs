@@ -21,17 +21,16 @@ use axum::extract::State;
 use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
 
+use super::autopilot::MEMBERS_FEW;
 use super::tolerance;
 use crate::raft::member::{Leader, Member};
-use crate::raft::node::shared::Inner;
-use crate::raft::transport::peers::Lane;
-use crate::raft::transport::rpc::{Answer, Asked, answer};
+use crate::raft::node::shared::NodeState;
+use crate::raft::transport::peers::TrafficClass;
+use crate::raft::transport::rpc::{RpcRequest, RpcResult, answer};
 use crate::types::NodeId;
 
 /// The route.
 pub(crate) const PATH: &str = "/raft/stopping";
-/// In a group of so many members nobody could take a vote over, and none can be spared.
-const MEMBERS_FEW: usize = 3;
 /// How long one other node may take to note it.
 const TELL_WITHIN: Duration = Duration::from_millis(300);
 /// How long the leader is asked. A container has ten seconds for its whole stop.
@@ -53,8 +52,8 @@ struct Noted {
 }
 
 /// `POST /raft/stopping`.
-pub(crate) async fn stopping(State(inner): State<Arc<Inner>>, body: Bytes) -> Answer {
-    let asked = Asked::<Stopping>::open(&inner, &body).await?;
+pub(crate) async fn stopping(State(inner): State<Arc<NodeState>>, body: Bytes) -> RpcResult {
+    let asked = RpcRequest::<Stopping>::open(&inner, &body).await?;
     let member = &asked.member;
     member.peers.liveness.stops(asked.from.from, asked.from.nonce, member.clock.now());
     let wait = member.leader() == Leader::Here && tolerance::is_waited_for(member);
@@ -70,12 +69,17 @@ pub(crate) async fn prepare(member: &Member) {
         .map(|(id, _)| *id)
         .filter(|id| *id != member.id())
         .collect();
-    if others.len() < MEMBERS_FEW || member.prepared_stop.load(Ordering::Acquire) {
+    if member.prepared_stop.load(Ordering::Acquire) {
         return;
     }
     let own = member.peers.header(member.id());
     member.peers.liveness.stops(member.id(), own.nonce, member.clock.now());
     let told = join_all(others.iter().map(|id| tell(member, *id)));
+    if others.len() < MEMBERS_FEW {
+        // They only note it: whoever stops as well stays for as long as this one's work needs a majority.
+        told.await;
+        return member.prepared_stop.store(true, Ordering::Release);
+    }
     if tokio::time::timeout(WITHIN, join(told, wait(member, &others))).await.is_err() {
         tracing::warn!("the group was not ready for this node's stop in time; it stops anyway");
     }
@@ -86,7 +90,7 @@ pub(crate) async fn prepare(member: &Member) {
 async fn tell(member: &Member, id: NodeId) -> Option<Noted> {
     let address = member.address_of(id)?;
     let to = (id, address.as_str());
-    let told = member.peers.call(Lane::Beat, to, PATH, &Stopping, TELL_WITHIN).await;
+    let told = member.peers.call(TrafficClass::Beat, to, PATH, &Stopping, TELL_WITHIN).await;
     told.inspect_err(|error| tracing::debug!(id, %error, "it was not told of the stop")).ok()
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::autopilot::{Presence, Seat};
+use super::autopilot::{MEMBERS_FEW, Presence, Seat};
 use super::liveness::{ANSWERED, Book, Tolerance, in_words};
 use super::{autopilot, change};
 use crate::clock::BootInstant;
@@ -26,6 +26,7 @@ pub(crate) fn seats(member: &Member, seen: &StoredMembership) -> Vec<Seat> {
     let ready = change::caught_up(member, seen);
     let voters: Vec<NodeId> = seen.membership().voter_ids().collect();
     let now = member.clock.now();
+    let many = seen.membership().nodes().count() > MEMBERS_FEW;
     let book = member.peers.liveness.book.lock();
     let seat = |(&id, peer): (&NodeId, &Peer)| {
         let votes = voters.contains(&id);
@@ -33,7 +34,7 @@ pub(crate) fn seats(member: &Member, seen: &StoredMembership) -> Vec<Seat> {
         let silent = book.silent.get(&id).copied().unwrap_or_default();
         let presence = match heir(seen, (id, peer), &book, now) {
             Some(heir) if !answers || replaces(seen, heir, id) => Presence::Replaced(heir),
-            _ if answers && book.stops.contains_key(&id) => Presence::Stopping,
+            _ if answers && many && book.stops.contains_key(&id) => Presence::Stopping,
             _ if answers && (votes || ready.contains(&id)) => Presence::Ready,
             _ if !answers && member.demote_after.is_some_and(|after| silent >= after) => {
                 Presence::Gone

@@ -18,8 +18,8 @@ use futures_util::future::BoxFuture;
 use uuid::Uuid;
 
 use super::options::Start;
-use super::shared::{Inner, Phase};
-use crate::outside;
+use super::shared::{NodeState, Phase};
+use crate::env;
 use crate::raft::admin::messages::{JoinAnswer, JoinRequest, Problem};
 use crate::raft::admin::status::Status;
 use crate::raft::error::NodeError;
@@ -27,7 +27,7 @@ use crate::raft::member::{Leader, Member};
 use crate::raft::membership::claim_outcome::Outcome;
 use crate::raft::membership::{claim, claim_outcome, levels};
 use crate::raft::storage::data_dir::{Identity, KnownPeer};
-use crate::raft::transport::peers::Lane;
+use crate::raft::transport::peers::TrafficClass;
 use crate::raft::transport::request_error::RequestError;
 use crate::types::NodeId;
 
@@ -62,7 +62,7 @@ pub(crate) fn check_expected(count: usize, peers: &[String], own: &str) -> Resul
 
 /// Asks these addresses to be taken in, until one does.
 pub(crate) async fn join(
-    inner: Arc<Inner>,
+    inner: Arc<NodeState>,
     addresses: Vec<String>,
     replaces: Option<NodeId>,
 ) -> Result<(), NodeError> {
@@ -75,7 +75,9 @@ pub(crate) async fn join(
                 Err(NotTaken::Copy(why)) => {
                     return Err(claim_outcome::refused(&inner.dir()?, why).await);
                 }
-                Err(NotTaken::Yet(error)) => why.push(format!("{address}: {error}")),
+                Err(NotTaken::Yet(error) | NotTaken::Unknown(error)) => {
+                    why.push(format!("{address}: {error}"));
+                }
             }
         }
         wait(&inner, "waiting to join", &why.join("; "), &mut said).await;
@@ -83,7 +85,7 @@ pub(crate) async fn join(
 }
 
 /// Says why it waits, now and then, and waits for the next round.
-async fn wait(inner: &Inner, what: &str, why: &str, said: &mut u32) {
+async fn wait(inner: &NodeState, what: &str, why: &str, said: &mut u32) {
     if said.is_multiple_of(SAY_EVERY) {
         tracing::warn!(name = inner.options.name, "{what}: {why}");
     }
@@ -96,6 +98,8 @@ async fn wait(inner: &Inner, what: &str, why: &str, said: &mut u32) {
 enum NotTaken {
     /// Its directory is a copy of one that is in use; in words.
     Copy(String),
+    /// It names an id that it does not have there.
+    Unknown(String),
     /// Anything else, which may pass.
     Yet(String),
 }
@@ -106,31 +110,31 @@ impl From<String> for NotTaken {
     }
 }
 
-/// One join request.
+/// One join request. With an id it is a member's that has moved: where the group has let it go, it is not
+/// taken in as another.
 async fn ask_to_join(
-    inner: &Inner,
+    inner: &NodeState,
     address: &str,
     replaces: Option<NodeId>,
-    wait_ms: Option<u64>,
+    node_id: Option<NodeId>,
 ) -> Result<JoinAnswer, NotTaken> {
     let dir = inner.dir().map_err(|error| error.to_string())?;
     let request = JoinRequest {
         name: inner.options.name.clone(),
         address: inner.options.advertise.clone(),
         nonce: dir.boot().join_nonce,
-        node_id: None,
+        node_id,
         replaces,
-        wait_ms,
+        wait_ms: None,
     };
-    let within = JOIN_WITHIN + Duration::from_millis(wait_ms.unwrap_or(0));
     let request = inner
         .clients
-        .of(Lane::Forward)
+        .requests()
         .post(format!("http://{address}/cluster/join"))
         .header(levels::HEADER, inner.options.command_level)
-        .timeout(within)
+        .timeout(JOIN_WITHIN)
         .json(&request);
-    let response = inner.clients.send(request).await.map_err(why)?;
+    let response = inner.clients.send(TrafficClass::Forward, request).await.map_err(why)?;
     let status = response.status();
     let body = response.bytes().await.map_err(why)?;
     if status.is_success() {
@@ -138,13 +142,14 @@ async fn ask_to_join(
     }
     Err(match serde_json::from_slice::<Problem>(&body) {
         Ok(problem) if problem.error == Problem::COPIED => NotTaken::Copy(problem.message),
+        Ok(problem) if problem.error == Problem::ID_NOT_FREE => NotTaken::Unknown(problem.message),
         Ok(problem) => problem.message.into(),
         Err(_) => format!("status {status}").into(),
     })
 }
 
 /// Becomes the member the group said.
-async fn enter(inner: &Arc<Inner>, answer: JoinAnswer) -> Result<(), NodeError> {
+async fn enter(inner: &Arc<NodeState>, answer: JoinAnswer) -> Result<(), NodeError> {
     let cluster_id = Uuid::parse_str(&answer.cluster_id)
         .map_err(|error| NodeError::NotJoined { why: format!("the group's id: {error}") })?;
     let others = answer.nodes.into_iter().filter(|node| node.id != answer.node_id);
@@ -170,14 +175,14 @@ enum Seen {
     Silent(String),
 }
 
-async fn look_at(inner: &Inner, address: &str) -> Seen {
+async fn look_at(inner: &NodeState, address: &str) -> Seen {
     let request = inner
         .clients
-        .of(Lane::Forward)
+        .requests()
         .get(format!("http://{address}/cluster/status"))
         .timeout(ASK_WITHIN);
     let answered = async {
-        let response = inner.clients.send(request).await.map_err(why)?;
+        let response = inner.clients.send(TrafficClass::Forward, request).await.map_err(why)?;
         let status = response.status();
         if !status.is_success() {
             return Err(format!("status {status}"));
@@ -195,7 +200,7 @@ async fn look_at(inner: &Inner, address: &str) -> Seen {
 }
 
 /// Symmetric start: see the module's head.
-pub(crate) async fn expect(inner: Arc<Inner>, peers: Vec<String>) -> Result<(), NodeError> {
+pub(crate) async fn expect(inner: Arc<NodeState>, peers: Vec<String>) -> Result<(), NodeError> {
     let own = &inner.options.advertise;
     let mut said = 0;
     loop {
@@ -224,7 +229,7 @@ pub(crate) async fn expect(inner: Arc<Inner>, peers: Vec<String>) -> Result<(), 
         for address in grouped {
             match ask_to_join(&inner, &address, None, None).await {
                 Ok(answer) => return enter(&inner, answer).await,
-                Err(NotTaken::Copy(error) | NotTaken::Yet(error)) => {
+                Err(NotTaken::Copy(error) | NotTaken::Unknown(error) | NotTaken::Yet(error)) => {
                     why = format!("{address}: {error}");
                 }
             }
@@ -242,7 +247,7 @@ pub(crate) async fn expect(inner: Arc<Inner>, peers: Vec<String>) -> Result<(), 
 }
 
 /// A member needs no words how to begin, but the addresses in them may lead to the other members.
-pub(crate) fn use_addresses(inner: &Arc<Inner>, own: Uuid) {
+pub(crate) fn use_addresses(inner: &Arc<NodeState>, own: Uuid) {
     let spawn = |task: BoxFuture<'static, ()>| {
         inner.tasks.spawn(inner.stop.clone().run_until_cancelled_owned(task));
     };
@@ -259,7 +264,7 @@ pub(crate) fn use_addresses(inner: &Arc<Inner>, own: Uuid) {
 
 /// A member that restarts ignores its join flag (guarantee N2); where the flag leads to another group,
 /// that is more likely a mistake than a leftover, and said once.
-async fn compare_join_flag(inner: Arc<Inner>, own: Uuid, addresses: Vec<String>) {
+async fn compare_join_flag(inner: Arc<NodeState>, own: Uuid, addresses: Vec<String>) {
     for address in addresses {
         if let Seen::Grouped(other) = look_at(&inner, &address).await
             && other != own
@@ -276,7 +281,7 @@ async fn compare_join_flag(inner: Arc<Inner>, own: Uuid, addresses: Vec<String>)
 }
 
 /// Tells the group where this member is now, where that is not what the membership says (guarantee K4).
-pub(crate) async fn announce(inner: Arc<Inner>, member: Arc<Member>) {
+pub(crate) async fn announce(inner: Arc<NodeState>, member: Arc<Member>) {
     loop {
         let known = member.peer(member.id());
         let Some(known) = known else {
@@ -286,7 +291,7 @@ pub(crate) async fn announce(inner: Arc<Inner>, member: Arc<Member>) {
         };
         let own = (&inner.options.name, &inner.options.advertise);
         if (&known.name, &known.address) == own {
-            settle(&inner).await;
+            record_origin(&inner).await;
             return;
         }
         let mut addresses: Vec<String> = match member.leader() {
@@ -298,9 +303,22 @@ pub(crate) async fn announce(inner: Arc<Inner>, member: Arc<Member>) {
         let others = membership.membership().nodes().filter(|(id, _)| **id != member.id());
         addresses.extend(others.map(|(_, peer)| peer.address.clone()));
         for address in addresses {
-            match ask_to_join(&inner, &address, None, None).await {
+            match ask_to_join(&inner, &address, None, Some(member.id())).await {
                 Ok(_) => break,
                 Err(NotTaken::Copy(why)) => return member.peers.is_copy(&why).await,
+                Err(NotTaken::Unknown(error)) => {
+                    // Another group may have come to that address, which never knew this node.
+                    let seen = look_at(&inner, &address).await;
+                    if matches!(seen, Seen::Grouped(group) if group == member.peers.cluster) {
+                        tracing::error!(
+                            node_id = member.id(), dir = %inner.options.dir.display(),
+                            "this node was taken out of the group, which does not take it back: \
+                             stop it, and delete its data directory before it joins anew"
+                        );
+                        return;
+                    }
+                    tracing::debug!(%address, error, "not announced");
+                }
                 Err(NotTaken::Yet(error)) => tracing::debug!(%address, error, "not announced"),
             }
         }
@@ -309,17 +327,17 @@ pub(crate) async fn announce(inner: Arc<Inner>, member: Arc<Member>) {
 }
 
 /// Writes down that this directory is the original: the group knows its node here.
-async fn settle(inner: &Inner) {
+async fn record_origin(inner: &NodeState) {
     let Ok(dir) = inner.dir() else { return };
     let address = inner.options.advertise.clone();
-    if let Ok(Err(error)) = outside::off_thread(move || dir.origin().settle(&address)).await {
+    if let Ok(Err(error)) = env::off_thread(move || dir.origin().record(&address)).await {
         tracing::warn!(%error, "where this directory is was not written down");
     }
 }
 
 /// Looks for the other members at the addresses this node was started with, while nobody leads: where a
 /// whole group came back at new addresses, none of its members knows where another is.
-async fn find_members(inner: Arc<Inner>, addresses: Vec<String>) {
+async fn find_members(inner: Arc<NodeState>, addresses: Vec<String>) {
     loop {
         tokio::time::sleep(FIND_AGAIN).await;
         let Ok(member) = inner.member() else { return };
@@ -332,7 +350,7 @@ async fn find_members(inner: Arc<Inner>, addresses: Vec<String>) {
     }
 }
 
-async fn find_member(inner: &Inner, member: &Arc<Member>, address: &str) {
+async fn find_member(inner: &NodeState, member: &Arc<Member>, address: &str) {
     let Some((id, address)) = claim::member_at(inner, member.peers.cluster, address).await else {
         return;
     };

@@ -112,7 +112,9 @@ impl Plan {
         let purge = purge.filter(enough);
         let since = found.appended.saturating_sub(self.up_to(folded));
         let waits = self.asked.is_some_and(|asked| now - asked < AGAIN);
-        let build = since >= self.bound.max(size) && found.last > folded && !waits;
+        let grown = since >= self.bound.max(size) && found.last > folded;
+        // A snapshot was lost, and the records on disk had more: nobody who needs what is purged could join.
+        let build = (grown || found.purged > folded) && !waits;
         if build {
             self.asked = Some(now);
         }
@@ -122,10 +124,14 @@ impl Plan {
 
 /// Keeps the log below its bound for as long as the node runs.
 pub(crate) async fn watch(member: Arc<Member>, bound: u64) {
+    let purged = || member.log.last_purged().map_or(0, |purged| purged.index);
+    let folded = member.state.snapshot().map_or(0, |(folded, _)| folded);
     if bound == 0 {
+        if purged() > folded && member.raft.trigger().snapshot().await.is_err() {
+            tracing::debug!("Raft ended before it built the snapshot that is missing");
+        }
         return;
     }
-    let purged = || member.log.last_purged().map_or(0, |purged| purged.index);
     let mut plan = Plan::new(bound, purged());
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -182,6 +188,16 @@ mod tests {
             assert!(!todo.build && todo.purge.is_none_or(|upto| upto <= 64), "{last}: {todo:?}");
         }
         assert!(plan.look(found(128, 64, Some((64, 500))), after(204)).build);
+    }
+
+    #[test]
+    fn k4_a_log_that_begins_beyond_the_snapshot_has_another_built_at_once() {
+        let mut plan = Plan::new(BOUND, 100);
+        let build = Todo { build: true, purge: None };
+        assert_eq!(plan.look(found(101, 100, Some((60, 500))), after(0)), build);
+        assert_eq!(plan.look(found(101, 100, Some((60, 500))), after(1)), Todo::default());
+        let built = plan.look(found(102, 100, Some((101, 500))), after(2));
+        assert!(!built.build, "{built:?}");
     }
 
     #[test]

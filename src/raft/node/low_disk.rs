@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::options::Timing;
 use crate::clock::BootInstant;
-use crate::outside;
+use crate::env;
 use crate::raft::member::{Leader, Member};
 use crate::raft::membership::change;
 use crate::raft::storage::disk_space::LOOK_EVERY;
@@ -42,7 +42,7 @@ pub(crate) async fn watch(member: Arc<Member>) {
     let mut said_slow: Option<BootInstant> = None;
     loop {
         let looking = member.disk.clone();
-        let Ok(is_short) = outside::off_thread(move || looking.look()).await else {
+        let Ok(is_short) = env::off_thread(move || looking.look()).await else {
             return; // The runtime is going away.
         };
         if is_short != was_short {

@@ -30,32 +30,34 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use parking_lot::{Mutex, RwLock};
+use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::admin::api;
 use super::admin::status::{Readiness, Status};
+use super::blobs::files::BlobFiles;
 use super::error::NodeError;
 use super::member::Leader;
 use super::membership::{change, stopping};
-use super::proposals::Answer;
+use super::proposals::ProposalResult;
 use super::storage::data_dir::DataDir;
 use super::storage::disk_space;
 use super::storage::state::Memory;
-use super::transport::peers::Clients;
+use super::transport::peers::{Clients, TrafficClass};
 use super::transport::routes;
 use crate::clock::{BootInstant, Clock};
-use crate::group::{Group, Unavailable, Wakeups};
+use crate::group::{Blobs, Group, Unavailable, Wakeups};
 use crate::machine::{Command, LEVEL_LOWEST, Machine};
 use crate::types::{NodeId, ProcessToken, check_name};
 use crate::{supervise, watch};
-use options::{NodeOptions, Start};
-use shared::{Inner, Phase};
+use options::NodeOptions;
+use shared::{NodeState, Phase};
 
 /// A node of a group. Clones are handles to the same one.
 #[derive(Clone, Debug)]
 pub struct Node {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<NodeState>,
 }
 
 impl Node {
@@ -65,14 +67,9 @@ impl Node {
         check_name("node name", &options.name)
             .map_err(|error| NodeError::Options(error.to_string()))?;
         options.machine.check().map_err(NodeError::Options)?;
-        if let Start::Expect { count, peers } = &options.start {
-            bootstrap::check_expected(*count, peers, &options.advertise)
-                .map_err(NodeError::Options)?;
-        }
         let link = supervise::attach()?;
         let process = link.as_ref().map_or_else(ProcessToken::random, |link| link.token());
-        let clients =
-            Clients::new(&options).map_err(|error| NodeError::Options(error.to_string()))?;
+        let clients = Clients::new(&options);
         let holder = format!("node {} at {}", options.name, options.advertise);
         let root = options.dir.clone();
         let open = move || DataDir::occupied(&root, &holder, process);
@@ -80,7 +77,7 @@ impl Node {
         if let Some(link) = &link {
             link.start();
         }
-        let inner = Arc::new(Inner {
+        let inner = Arc::new(NodeState {
             clients,
             wakeups: Wakeups::new(),
             process,
@@ -88,6 +85,8 @@ impl Node {
             dir: Mutex::new(Some(dir.clone())),
             member: RwLock::new(None),
             beside: RwLock::new(Memory::empty()),
+            cluster_id: Mutex::new(None),
+            blobs: BlobFiles::new(&options.dir),
             phase: watch::channel(Phase::Seeking("starting".to_owned())).0,
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -120,6 +119,19 @@ impl Node {
     pub fn router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         let guard = from_fn_with_state(self.inner.clone(), demand_secret);
         routes::routes().merge(api::routes()).layer(guard).with_state(self.inner.clone())
+    }
+
+    /// Tells a node at this address something, in the group's name.
+    pub(crate) async fn tell(&self, address: &str, path: &str, what: &Value, within: Duration) {
+        let request = self.inner.clients.requests().post(format!("http://{address}{path}"));
+        let told = self
+            .inner
+            .clients
+            .send(TrafficClass::Forward, request.json(what).timeout(within))
+            .await;
+        if let Err(error) = told {
+            tracing::debug!(address, path, error = error.why(), "nobody has answered");
+        }
     }
 
     /// As the trait object the upper layers take.
@@ -180,6 +192,16 @@ impl Node {
         }
     }
 
+    /// Whether another member that stops as well still has a session here: what its bot finishes needs a majority,
+    /// and that may need this node.
+    pub fn is_needed_for_a_stop(&self) -> bool {
+        let Ok(member) = self.inner.member() else { return false };
+        let status = self.status();
+        let reachable = |id| status.nodes.iter().any(|node| node.id == id && node.reachable);
+        let stops = |id| id != member.id() && member.peers.liveness.is_stopping(id);
+        status.sessions.iter().any(|session| stops(session.node_id) && reachable(session.node_id))
+    }
+
     /// Ends it: hands leadership on, stops, and lets the directory go.
     pub async fn shutdown(&self) {
         self.prepare_stop().await;
@@ -201,7 +223,11 @@ impl Node {
 }
 
 /// 401 to whoever does not know the secret.
-async fn demand_secret(State(inner): State<Arc<Inner>>, request: Request, next: Next) -> Response {
+async fn demand_secret(
+    State(inner): State<Arc<NodeState>>,
+    request: Request,
+    next: Next,
+) -> Response {
     let given = request.headers().get(header::AUTHORIZATION).map(|value| value.as_bytes());
     if inner.options.secret.admits(given) {
         return next.run(request).await;
@@ -223,13 +249,18 @@ impl Group for Node {
         &*self.inner.options.clock
     }
 
-    async fn execute(&self, command: Command, deadline: BootInstant) -> Answer {
+    async fn execute(&self, command: Command, deadline: BootInstant) -> ProposalResult {
         let member = self.inner.takes(&command, deadline).await?;
         let renewal = member.lease_renewed(&command);
         member.proposals.execute(command, renewal, deadline, || member.unavailable_reason()).await
     }
 
-    async fn execute_by(&self, command: Command, latest: BootInstant, by: BootInstant) -> Answer {
+    async fn execute_by(
+        &self,
+        command: Command,
+        latest: BootInstant,
+        by: BootInstant,
+    ) -> ProposalResult {
         let member = self.inner.takes(&command, by).await?;
         member.proposals.execute_by(command, latest, by, || member.unavailable_reason()).await
     }
@@ -283,6 +314,16 @@ impl Group for Node {
 
     fn process(&self) -> Option<ProcessToken> {
         Some(self.inner.process)
+    }
+
+    fn time_ms(&self) -> u64 {
+        // Not the own wall clock: where that was put right, the group's time follows slowly.
+        let known = self.inner.member().ok().and_then(|member| member.sessions.time_ms());
+        known.unwrap_or_else(|| self.inner.options.clock.wall_ms())
+    }
+
+    fn blobs(&self) -> Option<&dyn Blobs> {
+        Some(self)
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::clock::{Clock, SystemClock};
 use crate::machine::{LEVEL, Limits};
 use crate::raft::transport::secret::Secret;
+use crate::tls::Tls;
 
 /// How a data directory that holds no member yet becomes one. A member that restarts ignores it
 /// (guarantee N2).
@@ -132,6 +133,9 @@ pub struct NodeOptions {
     pub hosts: Vec<(String, IpAddr)>,
     /// The cluster secret.
     pub secret: Secret,
+    /// Whether it encrypts what it says to its peers. Its own listener is served with the same
+    /// ([`crate::http::listen::serve_with`]).
+    pub tls: Tls,
     /// What an empty directory does.
     pub start: Start,
     /// By what it judges leases.
@@ -173,6 +177,7 @@ impl NodeOptions {
             advertise: advertise.into(),
             hosts: Vec::new(),
             secret,
+            tls: Tls::off(),
             start: Start::Member,
             clock: SystemClock::shared(),
             timing: Timing::default(),

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use uuid::Uuid;
 
 use super::options::NodeOptions;
 use crate::clock::BootInstant;
 use crate::group::{ExecuteError, Unavailable, Wakeups};
 use crate::machine::Command;
+use crate::raft::blobs::files::BlobFiles;
 use crate::raft::error::NodeError;
 use crate::raft::member::Member;
 use crate::raft::storage::data_dir::DataDir;
@@ -18,7 +20,7 @@ use crate::raft::storage::state::Memory;
 use crate::raft::transport::peers::Clients;
 use crate::supervise::Link;
 use crate::types::ProcessToken;
-use crate::{outside, watch};
+use crate::{env, watch};
 
 /// How far a node is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +37,7 @@ pub(crate) enum Phase {
 
 /// What a node is made of.
 #[derive(Debug)]
-pub(crate) struct Inner {
+pub(crate) struct NodeState {
     pub(crate) options: NodeOptions,
     pub(crate) clients: Clients,
     pub(crate) wakeups: Wakeups,
@@ -47,9 +49,14 @@ pub(crate) struct Inner {
     pub(crate) dir: Mutex<Option<DataDir>>,
     /// There from the moment the node belongs to a group until its shutdown.
     pub(crate) member: RwLock<Option<Arc<Member>>>,
+    /// The group it belongs to, or did. Whoever looks for a group to join or to found has to hear of it also
+    /// while there is no member: in a shutdown, and after the state was set aside.
+    pub(crate) cluster_id: Mutex<Option<Uuid>>,
     /// What is read while there is no member: nothing at first, and after the shutdown what the member
     /// had. A reader whose barrier has passed must not find an empty state behind it.
     pub(crate) beside: RwLock<Memory>,
+    /// The files that are too large for the log.
+    pub(crate) blobs: BlobFiles,
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
@@ -59,13 +66,13 @@ pub(crate) struct Inner {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, OpenError> + Send + 'static,
 ) -> Result<T, NodeError> {
-    match outside::off_thread(work).await {
+    match env::off_thread(work).await {
         Ok(done) => Ok(done?),
         Err(error) => Err(NodeError::Raft(error.to_string())),
     }
 }
 
-impl Inner {
+impl NodeState {
     /// The member this node is.
     pub(crate) fn member(&self) -> Result<Arc<Member>, Unavailable> {
         if let Some(member) = self.member.read().as_ref() {

@@ -7,10 +7,10 @@ use openraft::Raft;
 
 use super::options::{NodeOptions, Start};
 use super::raft_settings::settings;
-use super::shared::{Inner, Phase, blocking};
+use super::shared::{NodeState, Phase, blocking};
 use super::stores::Stores;
 use super::{bootstrap, stores, tasks};
-use crate::outside;
+use crate::env;
 use crate::raft::admin::death_report;
 use crate::raft::error::NodeError;
 use crate::raft::member::{Member, MemberTransport, Parts};
@@ -29,11 +29,12 @@ use crate::types::NodeId;
 /// The founder's id; every other is allocated by the group.
 const FOUNDER: NodeId = 1;
 
-impl Inner {
+impl NodeState {
     /// Decides what the directory is to become.
     pub(crate) async fn begin(self: &Arc<Self>, dir: DataDir) -> Result<(), NodeError> {
         let (mut lost, mut doubt) = (dir.former()?, dir.quarantined()?);
         if let Some(own) = dir.identity().as_ref().or(lost.as_ref()) {
+            *self.cluster_id.lock() = Some(own.cluster_id);
             claim::refuse_copy(self, &dir, own).await?;
         }
         if doubt.is_none() {
@@ -71,7 +72,10 @@ impl Inner {
                 self.seek(bootstrap::join(self.clone(), addresses, None));
                 Ok(())
             }
-            Start::Expect { peers, .. } => {
+            // A member needs none of them, and may have moved since they were written down.
+            Start::Expect { count, peers } => {
+                bootstrap::check_expected(count, &peers, &self.options.advertise)
+                    .map_err(NodeError::Options)?;
                 self.seek(bootstrap::expect(self.clone(), peers));
                 Ok(())
             }
@@ -127,7 +131,7 @@ impl Inner {
     /// Founds a group of one.
     pub(crate) async fn found(self: &Arc<Self>) -> Result<(), NodeError> {
         let identity = Identity {
-            cluster_id: outside::uuid(),
+            cluster_id: env::uuid(),
             node_id: FOUNDER,
             name: self.options.name.clone(),
             peers: Vec::new(),
@@ -143,6 +147,7 @@ impl Inner {
         let dir = self.dir()?;
         let stamped = identity.clone();
         blocking(move || dir.stamp(stamped)).await?;
+        *self.cluster_id.lock() = Some(identity.cluster_id);
         self.start(identity, true).await
     }
 

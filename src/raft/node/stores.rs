@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::options::NodeOptions;
-use crate::outside;
+use crate::env;
 use crate::raft::error::NodeError;
 use crate::raft::proposals::applied::Hook;
 use crate::raft::storage::data_dir::DataDir;
@@ -29,11 +29,11 @@ pub(crate) async fn open(
     hook: Arc<Hook>,
 ) -> Result<Stores, NodeError> {
     let (root, low_water) = (dir.root().to_owned(), options.limits.disk_low_water);
-    let disk = outside::off_thread(move || Arc::new(DiskSpace::new(&root, low_water)));
+    let disk = env::off_thread(move || Arc::new(DiskSpace::new(&root, low_water)));
     let disk = disk.await.map_err(|error| NodeError::Raft(error.to_string()))?;
     let state_options = StateOptions {
         level: options.command_level,
-        cuts: !options.is_simulated(),
+        saves: !options.is_simulated(),
         ..StateOptions::default()
     };
     #[cfg(feature = "test-util")]

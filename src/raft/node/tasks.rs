@@ -8,7 +8,7 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::error::Fatal;
 
-use super::shared::Inner;
+use super::shared::NodeState;
 use super::{bootstrap, compaction, low_disk};
 use crate::group::Unavailable;
 use crate::machine::Command;
@@ -30,7 +30,7 @@ const QUORUM_AGAIN: Duration = Duration::from_secs(10);
 const QUORUM_LOOK: Duration = Duration::from_millis(500);
 
 /// Starts the tasks of a member.
-pub(crate) fn spawn(inner: &Arc<Inner>, member: &Arc<Member>) {
+pub(crate) fn spawn(inner: &Arc<NodeState>, member: &Arc<Member>) {
     let mut tasks: Vec<futures_util::future::BoxFuture<'static, ()>> = vec![
         Box::pin(expire_sessions(inner.clone(), member.clone())),
         Box::pin(follow_changes(inner.clone(), member.clone())),
@@ -62,24 +62,21 @@ pub(crate) fn spawn(inner: &Arc<Inner>, member: &Arc<Member>) {
 /// Ends the process where Raft has ended by itself, as it does when a store fails it. Such a node would
 /// answer for ever that it does not serve, and whoever watches the process would take it for well.
 async fn end_with_raft(member: Arc<Member>) {
-    let mut metrics = member.raft.metrics();
-    loop {
-        let ended = metrics.borrow_and_update().running_state.clone().err();
-        if let Some(why) = ended {
-            // Stopped as asked; or halted, of which its owner is told.
-            if !matches!(why, Fatal::Stopped) && member.state.halted().is_none() {
-                fatal("Raft has ended by itself", &why);
-            }
-            return;
-        }
-        if metrics.changed().await.is_err() {
-            return;
-        }
+    // These change seldom, and they go with Raft. What tells why changes several times with every entry.
+    let mut metrics = member.raft.server_metrics();
+    while metrics.changed().await.is_ok() {}
+    let ended = member.raft.metrics().borrow_watched().running_state.clone().err();
+    // Stopped as asked; or halted, of which its owner is told.
+    if let Some(why) = ended
+        && !matches!(why, Fatal::Stopped)
+        && member.state.halted().is_none()
+    {
+        fatal("Raft has ended by itself", &why);
     }
 }
 
 /// Proposes the end of sessions whose deadline passed, while this node leads.
-async fn expire_sessions(inner: Arc<Inner>, member: Arc<Member>) {
+async fn expire_sessions(inner: Arc<NodeState>, member: Arc<Member>) {
     loop {
         let due = member.sessions.due(|| member.role() == crate::raft::types::Role::Leader).await;
         for (session, seq) in due {
@@ -144,7 +141,7 @@ async fn beat_at_once(member: Arc<Member>) {
 }
 
 /// Acts on changes of leader and membership.
-async fn follow_changes(inner: Arc<Inner>, member: Arc<Member>) {
+async fn follow_changes(inner: Arc<NodeState>, member: Arc<Member>) {
     let mut metrics = member.raft.server_metrics();
     let mut led = None;
     let mut seen = None;
@@ -172,8 +169,7 @@ async fn follow_changes(inner: Arc<Inner>, member: Arc<Member>) {
         }
         let peers = member.known_peers();
         if let Ok(dir) = inner.dir()
-            && let Ok(Err(error)) =
-                crate::outside::off_thread(move || dir.remember_peers(peers)).await
+            && let Ok(Err(error)) = crate::env::off_thread(move || dir.remember_peers(peers)).await
         {
             tracing::warn!(%error, "the peers were not written down");
         }

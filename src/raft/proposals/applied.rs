@@ -35,6 +35,7 @@ impl ApplyHook for Hook {
         if let Some(place) = &self.simulated {
             place.applied(index, batch, &reply, &effects);
         }
+        self.sessions.stamped(batch.stamp_ms);
         self.sessions.observe(&effects);
         // Effects first: who is answered may look for them at once.
         self.wakeups.dispatch(effects);
@@ -46,6 +47,7 @@ impl ApplyHook for Hook {
         if let Some(place) = &self.simulated {
             place.installed();
         }
+        self.sessions.stamped(machine.now_ms());
         self.sessions.rearm(machine);
         self.proposals.installed(machine);
         self.wakeups.raise_all();

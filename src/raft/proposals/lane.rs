@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::Answer;
+use super::ProposalResult;
 use crate::clock::BootInstant;
 use crate::group::{ExecuteError, Unavailable};
 use crate::machine::{BatchReply, Command, Reply};
@@ -30,7 +30,7 @@ pub(crate) struct Pending {
     pub(crate) rides_until: Option<BootInstant>,
     pub(crate) asked: BootInstant,
     pub(crate) state: Arc<AtomicU8>,
-    pub(crate) caller: oneshot::Sender<Answer>,
+    pub(crate) caller: oneshot::Sender<ProposalResult>,
 }
 
 impl Pending {
@@ -53,7 +53,7 @@ pub(crate) struct Extra {
 /// Who waits for the answer to a command in flight.
 #[derive(Debug)]
 pub(crate) struct Caller {
-    pub(crate) answer: oneshot::Sender<Answer>,
+    pub(crate) answer: oneshot::Sender<ProposalResult>,
     pub(crate) state: Arc<AtomicU8>,
     /// How long a renewal may wait.
     pub(crate) renews_within: Option<Duration>,

@@ -46,8 +46,9 @@ use super::types::Proposal;
 use crate::clock::{BootInstant, Clock};
 use crate::group::{ExecuteError, Unavailable};
 use crate::machine::{Batch, BatchReply, ClientId, Command, Machine, Reply};
+use crate::raft::timeline::{self, Stage};
 use lane::{Caller, Extra, Flight, Lane, Pending, SENT, TAKEN_BACK, WAITING};
-use routing::{LANES, LIVES, lane_of, weight};
+use routing::{LANES, LEASE_LANE, lane_of, weight};
 
 /// The most commands of one batch.
 const BATCH_COMMANDS_MAX: usize = 1024;
@@ -101,7 +102,7 @@ pub(crate) trait ProposalTransport: Send + Sync + std::fmt::Debug + 'static {
 }
 
 /// What a caller is told.
-pub(crate) type Answer = Result<Reply, ExecuteError>;
+pub(crate) type ProposalResult = Result<Reply, ExecuteError>;
 
 /// The queue of one node.
 #[derive(Debug)]
@@ -123,7 +124,8 @@ impl Proposals {
         stop: CancellationToken,
     ) -> Self {
         let keyed = Arc::<AtomicUsize>::default();
-        let lane = |number| Lane::new(if number == LIVES { Arc::default() } else { keyed.clone() });
+        let lane =
+            |number| Lane::new(if number == LEASE_LANE { Arc::default() } else { keyed.clone() });
         let lanes = Self::lane_numbers().map(lane).collect();
         Self { client, lanes, waiting_max, clock, stop }
     }
@@ -135,7 +137,7 @@ impl Proposals {
         renewal: Option<Duration>,
         deadline: BootInstant,
         unavailable_reason: impl Fn() -> Option<Unavailable>,
-    ) -> Answer {
+    ) -> ProposalResult {
         self.queue(command, renewal, None, deadline, unavailable_reason).await
     }
 
@@ -146,7 +148,7 @@ impl Proposals {
         latest: BootInstant,
         deadline: BootInstant,
         unavailable_reason: impl Fn() -> Option<Unavailable>,
-    ) -> Answer {
+    ) -> ProposalResult {
         self.queue(command, None, Some(latest), deadline, unavailable_reason).await
     }
 
@@ -157,7 +159,7 @@ impl Proposals {
         rides_until: Option<BootInstant>,
         deadline: BootInstant,
         unavailable_reason: impl Fn() -> Option<Unavailable>,
-    ) -> Answer {
+    ) -> ProposalResult {
         let asked = self.clock.now();
         if self.stop.is_cancelled() {
             return Err(ExecuteError::NotExecuted(shutting_down()));
@@ -216,7 +218,7 @@ impl Proposals {
     /// Commands waiting.
     pub(crate) fn waiting(&self) -> usize {
         // The first stands for all that go by their key.
-        let counted = [0, usize::from(LIVES)];
+        let counted = [0, usize::from(LEASE_LANE)];
         counted.map(|lane| self.lanes[lane].count.load(Ordering::Relaxed)).iter().sum()
     }
 
@@ -370,15 +372,20 @@ impl Proposals {
         let stamp_ms = carrier.stamp_ms();
         let mut batch = Batch { client: self.client, lane: number, serial, stamp_ms, commands };
         let mut proposal = Proposal::seal(&batch);
+        timeline::pass(Stage::Batched, None);
         *lane.flight.lock() = Some(Flight { serial, callers, gap: None });
         let renewals = extras.iter().filter(|extra| extra.stale_at.is_some());
         let renewed = renewals.map(|extra| extra.asked).min();
 
         let mut in_doubt = false;
+        // It is in the log for good, and only has to be applied here.
+        let mut committed = false;
         let mut pause = PAUSE_MIN;
         loop {
             let led = carrier.another_leads();
-            let sent = if carrier.unavailable_reason().is_some() {
+            let sent = if committed {
+                Sent::Committed
+            } else if carrier.unavailable_reason().is_some() {
                 Sent::NotTaken
             } else {
                 tokio::select! {
@@ -403,7 +410,8 @@ impl Proposals {
                 }
             };
             // Nothing is certain about a batch that an earlier attempt may have left in a log.
-            in_doubt |= sent == Sent::Committed;
+            committed = sent == Sent::Committed;
+            in_doubt |= committed;
             tokio::select! {
                 biased;
                 () = lane.gone() => return batch.serial + 1,
@@ -412,7 +420,7 @@ impl Proposals {
                 () = tokio::time::sleep(wait) => {}
             }
             pause = (pause * 2).min(PAUSE_MAX);
-            if retire(&mut batch.commands, &extras, self.clock.now()) {
+            if !committed && retire(&mut batch.commands, &extras, self.clock.now()) {
                 proposal = Proposal::seal(&batch);
             }
             if let Some(next) = lane.gap() {
@@ -424,6 +432,7 @@ impl Proposals {
                 );
                 batch.serial = next;
                 proposal = Proposal::seal(&batch);
+                committed = false;
             } else if let Some(reply) = carrier.remembered(self.client, number, batch.serial) {
                 lane.land(batch.serial, reply);
             }

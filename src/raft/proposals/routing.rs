@@ -12,7 +12,7 @@ use crate::machine::{Authority, Command, Op};
 /// Lanes of commands that go by their key. More of them overlap commits, fewer make larger batches.
 const KEYED: u16 = 4;
 /// The lane of lives.
-pub(crate) const LIVES: u16 = KEYED;
+pub(crate) const LEASE_LANE: u16 = KEYED;
 /// Lanes of a node.
 pub(crate) const LANES: u16 = KEYED + 1;
 
@@ -24,7 +24,7 @@ pub(crate) fn lane_of(command: &Command) -> u16 {
         Command::RenewSession { .. }
         | Command::ExpireSession { .. }
         | Command::RenewLock { .. }
-        | Command::DeclareDead { .. } => return LIVES,
+        | Command::DeclareDead { .. } => return LEASE_LANE,
         Command::Noop | Command::RaiseLevel { .. } | Command::SetLimits { .. } => {}
         Command::OpenSession { prefix, replica, .. } => (prefix, replica).hash(&mut hasher),
         Command::CloseSession { session }
@@ -71,7 +71,9 @@ fn hash_op(op: &Op, hasher: &mut DefaultHasher) {
         Op::Acknowledge { prefix, .. }
         | Op::Release { prefix, .. }
         | Op::Keep { prefix, .. }
-        | Op::Begin { prefix, .. } => prefix.hash(hasher),
+        | Op::Begin { prefix, .. }
+        | Op::Reassign { prefix, .. }
+        | Op::GiveUp { prefix, .. } => prefix.hash(hasher),
     }
 }
 
@@ -103,6 +105,8 @@ fn op_weight(op: &Op) -> usize {
         | Op::Release { .. }
         | Op::Keep { .. }
         | Op::Home { .. }
-        | Op::Begin { .. } => SMALL,
+        | Op::Begin { .. }
+        | Op::Reassign { .. }
+        | Op::GiveUp { .. } => SMALL,
     }
 }

@@ -19,6 +19,8 @@ const LONG: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 struct Leader {
     away: AtomicBool,
+    /// What is committed is applied here later.
+    behind: AtomicBool,
     /// Raised when another leads.
     changed: Notify,
     /// Answers to the next attempts; `Committed` beyond.
@@ -50,7 +52,9 @@ impl ProposalTransport for Way {
         if sent == Sent::Committed {
             let replies = batch.commands.iter().map(reply).collect();
             self.0.taken.lock().push(batch.clone());
-            self.1.landed(&batch, BatchReply::Applied(replies));
+            if !self.0.behind.load(Ordering::Relaxed) {
+                self.1.landed(&batch, BatchReply::Applied(replies));
+            }
         }
         sent
     }
@@ -102,7 +106,7 @@ impl Bench {
     }
 
     /// Asks; it waits once this has been let run.
-    fn ask(&self, command: Command, within: Duration) -> JoinHandle<Answer> {
+    fn ask(&self, command: Command, within: Duration) -> JoinHandle<ProposalResult> {
         let lease = match &command {
             Command::RenewSession { .. } => Some(LONG),
             Command::RenewLock { ttl_ms, .. } => Some(Duration::from_millis(*ttl_ms)),
@@ -117,7 +121,7 @@ impl Bench {
     }
 
     /// Asks for something that may ride for so long.
-    fn ask_by(&self, command: Command, rides: Duration) -> JoinHandle<Answer> {
+    fn ask_by(&self, command: Command, rides: Duration) -> JoinHandle<ProposalResult> {
         let proposals = self.proposals.clone();
         let (latest, deadline) = (self.clock.now() + rides, self.clock.now() + LONG);
         tokio::spawn(async move { proposals.execute_by(command, latest, deadline, || None).await })
@@ -151,7 +155,7 @@ async fn until(mut is: impl FnMut() -> bool) {
 }
 
 /// Lets the other tasks run as long as they have anything to do.
-async fn settle() {
+async fn run_until_idle() {
     for _ in 0..1_000 {
         tokio::task::yield_now().await;
     }
@@ -176,7 +180,7 @@ fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-fn not_executed(answer: Answer) -> Unavailable {
+fn not_executed(answer: ProposalResult) -> Unavailable {
     match answer {
         Err(ExecuteError::NotExecuted(why)) => why,
         other => panic!("{other:?}"),
@@ -228,7 +232,7 @@ async fn e3_a_renewal_that_was_refused_grows_older_all_the_same() {
     bench.waits(3).await;
     bench.clock.advance(ms(501));
     bench.leader.away.store(false, Ordering::Relaxed);
-    let answers: Vec<Answer> =
+    let answers: Vec<ProposalResult> =
         futures_util::future::join_all(asked).await.into_iter().map(Result::unwrap).collect();
     assert_eq!(answers[0], Ok(Reply::Done));
     assert_eq!(
@@ -256,7 +260,7 @@ async fn e3_a_renewal_in_doubt_renews_nothing_once_it_is_too_old() {
     until(|| bench.leader.tried.lock().len() == 1).await;
     bench.leader.away.store(true, Ordering::Relaxed);
     bench.clock.advance(ms(501));
-    settle().await;
+    run_until_idle().await;
     tokio::time::sleep(PAUSE_MAX * 2).await;
     bench.leader.away.store(false, Ordering::Relaxed);
     let why = not_executed(renewal.await.unwrap());
@@ -355,6 +359,21 @@ async fn a_command_taken_back_by_its_deadline_is_never_sent() {
     assert_eq!(bench.proposals.waiting(), 0);
 }
 
+/// A node that applies slowly would else fill the log with what is in it.
+#[tokio::test(start_paused = true)]
+async fn b8_a_batch_that_is_committed_is_not_proposed_again_while_it_is_to_be_applied() {
+    let bench = Bench::new(16);
+    bench.leader.behind.store(true, Ordering::Relaxed);
+    bench.run();
+    let asked = bench.ask(expire(1), LONG);
+    until(|| bench.leader.tried.lock().len() == 1).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(bench.leader.tried.lock().len(), 1);
+    let batch = bench.leader.taken.lock()[0].clone();
+    bench.proposals.landed(&batch, BatchReply::Applied(vec![Reply::Done]));
+    assert_eq!(asked.await.unwrap(), Ok(Reply::Done));
+}
+
 /// Once it is on its way, its caller is told that the outcome is open, and no more.
 #[tokio::test(start_paused = true)]
 async fn a_command_on_its_way_is_not_taken_back() {
@@ -397,12 +416,12 @@ async fn e7_another_leader_is_asked_at_once() {
         let asked = bench.ask(expire(1), LONG);
         let tries = || bench.leader.tried.lock().len();
         until(|| tries() == 1).await;
-        settle().await;
+        run_until_idle().await;
         assert_eq!(tries(), 1, "no time has passed, and the leader is the same");
         for tried in 2..4 {
             bench.leader.changed.notify_waiters();
             until(|| tries() == tried).await;
-            settle().await;
+            run_until_idle().await;
         }
         assert_eq!(asked.await.unwrap(), Ok(Reply::Done));
         assert_eq!(bench.taken().len(), 1);
@@ -412,9 +431,9 @@ async fn e7_another_leader_is_asked_at_once() {
     bench.leader.away.store(true, Ordering::Relaxed);
     bench.run();
     let asked = bench.ask(expire(1), LONG);
-    settle().await;
+    run_until_idle().await;
     bench.leader.away.store(false, Ordering::Relaxed);
-    settle().await;
+    run_until_idle().await;
     assert_eq!(bench.leader.tried.lock().len(), 0, "no time has passed");
     bench.leader.changed.notify_waiters();
     assert_eq!(asked.await.unwrap(), Ok(Reply::Done));
@@ -427,7 +446,7 @@ async fn a_command_in_no_hurry_goes_with_the_next_one() {
     let riding = bench.ask_by(expire(1), ms(200));
     bench.waits(1).await;
     bench.clock.advance(ms(199));
-    settle().await;
+    run_until_idle().await;
     assert!(bench.leader.tried.lock().is_empty(), "it waits for another");
     let next = bench.ask(expire(2), LONG);
     assert_eq!(next.await.unwrap(), Ok(Reply::Done));
@@ -444,7 +463,7 @@ async fn a_command_in_no_hurry_goes_alone_when_its_time_has_come() {
     let sooner = bench.ask_by(expire(2), ms(200));
     bench.waits(2).await;
     bench.clock.advance(ms(199));
-    settle().await;
+    run_until_idle().await;
     assert!(bench.leader.tried.lock().is_empty());
     // The earliest of those that ride takes the others along.
     bench.clock.advance(ms(1));

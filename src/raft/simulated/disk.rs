@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::outside::seeded;
+use crate::env::seeded;
 use crate::raft::types::{Entry, LogId, Vote};
 
 /// A disk with a log on it.

@@ -18,8 +18,8 @@ use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
 
 use crate::codec;
+use crate::env::seeded;
 use crate::machine::{Batch, BatchReply, Effect, EndReason};
-use crate::outside::seeded;
 use crate::raft::transport::request_error::RequestError;
 
 /// After how long a connection that nobody answers is given up.

@@ -90,6 +90,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn k3_known_boots_are_answered_while_the_disk_hangs_over_a_new_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let (boots, nonce) = (PeerBoots::open(dir.path()).unwrap(), Uuid::from_u128(1));
+        boots.meet(2, 5, nonce).unwrap().unwrap();
+        // Whoever opens a pipe to write waits for a reader.
+        let draft = dir.path().join("peer-boots.tmp");
+        rustix::fs::mkfifoat(rustix::fs::CWD, &draft, rustix::fs::Mode::RWXU).unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| drop(boots.meet(3, 1, nonce)));
+            while !boots.writer.is_locked() {
+                std::thread::yield_now();
+            }
+            let known = boots.meet(2, 5, nonce);
+            std::fs::read(&draft).unwrap();
+            assert_eq!(known.unwrap(), Ok(()));
+        });
+    }
+
+    #[test]
     fn k3_a_boot_that_could_not_be_written_is_not_known() {
         let dir = tempfile::tempdir().unwrap();
         let boots = PeerBoots::open(dir.path()).unwrap();

@@ -44,7 +44,7 @@ use super::marker::Marker;
 use super::origin::Origin;
 use super::{files, origin};
 use crate::codec::Kind;
-use crate::outside;
+use crate::env;
 use crate::types::{NodeId, ProcessToken};
 
 /// How long an opening waits for an earlier node of the same process to let go: its last task may
@@ -154,8 +154,8 @@ impl DataDir {
         }
         let boot = Boot {
             counter: before.map_or(1, |boot| boot.counter + 1),
-            nonce: outside::uuid(),
-            join_nonce: before.map_or_else(outside::uuid, |boot| boot.join_nonce),
+            nonce: env::uuid(),
+            join_nonce: before.map_or_else(env::uuid, |boot| boot.join_nonce),
         };
         store(&boot_path, Kind::Boot, &boot)?;
 
@@ -324,7 +324,7 @@ impl DataDir {
             store(&root.join("former"), Kind::Identity, was)?;
         }
         // The old nonce is the old member's: asking under it again would be answered with its id.
-        boot.join_nonce = outside::uuid();
+        boot.join_nonce = env::uuid();
         store(&root.join("boot"), Kind::Boot, &*boot)?;
         for name in [
             "identity",

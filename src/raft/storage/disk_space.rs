@@ -19,7 +19,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -28,8 +28,8 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 use super::files;
 use super::files::OpenError;
+use crate::env;
 use crate::group::Unavailable;
-use crate::outside;
 use crate::raft::error::NodeError;
 
 /// Between two looks at the disk.
@@ -51,6 +51,8 @@ pub(crate) struct DiskSpace {
     low_water: u64,
     /// Free bytes at the last look while it is short; `u64::MAX` while it is not.
     short: AtomicU64,
+    /// Whether a file was too large for the disk when one was asked about last.
+    refused: AtomicBool,
     /// Held while the ballast is made or removed.
     ballast: Mutex<()>,
 }
@@ -62,6 +64,7 @@ impl DiskSpace {
             root: root.to_owned(),
             low_water,
             short: AtomicU64::new(u64::MAX),
+            refused: AtomicBool::new(false),
             ballast: Mutex::new(()),
         };
         disk.look();
@@ -167,6 +170,22 @@ impl DiskSpace {
         self.free().is_ok_and(|free| free > kept.saturating_add(bytes))
     }
 
+    /// Whether a file of about so many bytes leaves the node enough. Where it does not, says so once, until
+    /// another does. Blocking, briefly.
+    pub(crate) fn bears(&self, what: &str, bytes: u64) -> bool {
+        let needed = self.low_water.saturating_add(bytes);
+        // Where the free space is not known, the write itself finds out.
+        let fits = self.free().map_or(true, |free| free >= needed);
+        let bears = bytes == 0 || self.low_water == 0 || fits;
+        if !self.refused.swap(!bears, Ordering::Relaxed) && !bears {
+            tracing::warn!(
+                bytes, needed, dir = %self.root.display(),
+                "there is no room on the disk for {what}; free some space"
+            );
+        }
+        bears
+    }
+
     /// Whether it takes no entries now.
     pub(crate) fn is_short(&self) -> bool {
         self.short.load(Ordering::Acquire) != u64::MAX
@@ -187,6 +206,17 @@ impl DiskSpace {
     }
 }
 
+/// How many bytes the files below a directory have. What cannot be looked at counts for nothing.
+pub(crate) fn bytes_below(dir: &Path) -> u64 {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let bytes = entries.map(|entry| match entry.metadata() {
+        Ok(found) if found.is_dir() => bytes_below(&entry.path()),
+        Ok(found) => found.len(),
+        Err(_) => 0,
+    });
+    bytes.sum()
+}
+
 fn ballast_path(root: &Path) -> PathBuf {
     root.join("ballast")
 }
@@ -199,7 +229,7 @@ pub(crate) async fn opened<T: Send + 'static>(
 ) -> Result<T, NodeError> {
     let mut tries = 0u32;
     loop {
-        match outside::off_thread(open.clone()).await {
+        match env::off_thread(open.clone()).await {
             Ok(Err(error)) if error.is_full() => {
                 if tries.is_multiple_of(WAITS_AGAIN) {
                     tracing::error!(%error, "the node waits for room on its disk, then it goes on");
@@ -238,5 +268,25 @@ mod tests {
         let disk = DiskSpace::new(dir.path(), 0);
         assert!(!disk.is_short());
         assert!(!dir.path().join("ballast").exists());
+    }
+
+    #[test]
+    fn m4_a_file_has_to_leave_the_node_enough() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = DiskSpace::new(dir.path(), 1 << 20);
+        assert!(disk.bears("a file", 1));
+        assert!(!disk.bears("a file", 1 << 60), "no disk has as much");
+        let unwatched = DiskSpace::new(dir.path(), 0);
+        assert!(unwatched.bears("a file", 1 << 60));
+    }
+
+    #[test]
+    fn the_bytes_of_files_count_wherever_they_lie() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("p-a")).unwrap();
+        fs::write(dir.path().join("p-a/one"), [0_u8; 5]).unwrap();
+        fs::write(dir.path().join("two"), [0_u8; 7]).unwrap();
+        assert_eq!(bytes_below(dir.path()), 12);
+        assert_eq!(bytes_below(&dir.path().join("none")), 0);
     }
 }

@@ -123,6 +123,20 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// Has the next reads come from the disk. After a sync that failed, the system may hold for written what is
+/// not; the process ended over it, and the one after it would believe that.
+pub(crate) fn forget_cached(file: &File) -> io::Result<()> {
+    // Only what is written can be let go of.
+    file.sync_data()?;
+    match rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed) {
+        // A filesystem that has no cache of the system's.
+        Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOTSUP | rustix::io::Errno::NOSYS) => {
+            Ok(())
+        }
+        done => Ok(done?),
+    }
+}
+
 /// Free bytes where a directory is, for one without privileges.
 pub(crate) fn free_bytes(dir: &Path) -> io::Result<u64> {
     let stat = statvfs(dir)?;

@@ -94,6 +94,9 @@ impl Marker {
     /// Opens it; `None` where there is none. With neither slot readable, why.
     pub(crate) fn open(root: &Path) -> Result<Option<Result<Self, String>>, OpenError> {
         let path = Self::path(root);
+        if let Ok(file) = File::options().read(true).write(true).open(&path) {
+            files::forget_cached(&file).map_err(OpenError::io(&path, "syncing"))?;
+        }
         let Some(bytes) = files::read(&path).map_err(OpenError::io(&path, "reading"))? else {
             return Ok(None);
         };

@@ -24,7 +24,7 @@ const COPIED: &str = "copied";
 
 /// What the file `origin` holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Settled {
+struct Recorded {
     place: LockIdentity,
     address: String,
 }
@@ -35,7 +35,7 @@ pub(crate) struct Origin {
     path: PathBuf,
     /// `None` where the system does not say.
     place: Option<LockIdentity>,
-    settled: Mutex<Option<Settled>>,
+    recorded: Mutex<Option<Recorded>>,
 }
 
 impl Origin {
@@ -43,35 +43,35 @@ impl Origin {
     pub(crate) fn open(root: &Path, lock: &File) -> Self {
         let path = root.join("origin");
         // Damaged, it proves nothing; then others are asked.
-        let settled = load(&path, Kind::Origin).unwrap_or_else(|error| {
+        let recorded = load(&path, Kind::Origin).unwrap_or_else(|error| {
             tracing::warn!(%error, "where this directory was is not known");
             None
         });
         let place = place(lock).ok().filter(LockIdentity::is_certain);
-        Self { path, place, settled: Mutex::new(settled) }
+        Self { path, place, recorded: Mutex::new(recorded) }
     }
 
     /// Whether it is certainly no copy.
     pub(crate) fn is_original(&self) -> bool {
-        let settled = self.settled.lock();
+        let recorded = self.recorded.lock();
         self.place.is_some()
-            && settled.as_ref().map(|settled| &settled.place) == self.place.as_ref()
+            && recorded.as_ref().map(|recorded| &recorded.place) == self.place.as_ref()
     }
 
     /// Where the group knew its node last.
     pub(crate) fn address(&self) -> Option<String> {
-        self.settled.lock().as_ref().map(|settled| settled.address.clone())
+        self.recorded.lock().as_ref().map(|recorded| recorded.address.clone())
     }
 
     /// The group knows its node at this address.
-    pub(crate) fn settle(&self, address: &str) -> Result<(), OpenError> {
+    pub(crate) fn record(&self, address: &str) -> Result<(), OpenError> {
         let Some(place) = self.place.clone() else { return Ok(()) };
-        let now = Settled { place, address: address.to_owned() };
-        if self.settled.lock().as_ref() == Some(&now) {
+        let now = Recorded { place, address: address.to_owned() };
+        if self.recorded.lock().as_ref() == Some(&now) {
             return Ok(());
         }
         store(&self.path, Kind::Origin, &now)?;
-        *self.settled.lock() = Some(now);
+        *self.recorded.lock() = Some(now);
         Ok(())
     }
 }
@@ -101,7 +101,7 @@ mod tests {
         let (at, copy) = (root.path().join("n1"), root.path().join("copy"));
         let dir = DataDir::open(&at, "n1").unwrap();
         assert!(!dir.origin().is_original(), "nobody has said where it is");
-        dir.origin().settle("h:1").unwrap();
+        dir.origin().record("h:1").unwrap();
         drop(dir);
 
         let dir = DataDir::open(&at, "n1").unwrap();
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn golden_bytes_of_the_origin_file() {
         let place = LockIdentity::new("b", 1, 2);
-        let bytes = codec::seal(Kind::Origin, &Settled { place, address: "h:1".into() });
+        let bytes = codec::seal(Kind::Origin, &Recorded { place, address: "h:1".into() });
         let hex: String = bytes[codec::HEADER_BYTES..].iter().map(|b| format!("{b:02x}")).collect();
         assert_eq!((bytes[3], hex.as_str()), (20, "0162010203683a31"));
     }

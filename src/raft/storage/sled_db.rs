@@ -85,6 +85,9 @@ pub(crate) enum Trouble {
     /// The disk is full; it may say so later, of a write before this one.
     #[error("sled: {0}")]
     Full(std::io::Error),
+    /// The system refused, for a reason that says nothing of what is stored: no descriptors left, no rights.
+    #[error("{0}")]
+    System(std::io::Error),
     /// Its words.
     #[error("{0}")]
     Other(String),
@@ -96,6 +99,7 @@ impl Trouble {
     pub(crate) fn at_opening(self, dir: &Path) -> Result<String, OpenError> {
         let has_room = || files::free_bytes(dir).map_or(true, |free| free > SEGMENT_BYTES as u64);
         match self {
+            Self::System(error) => Err(OpenError::io(dir, "opening the database")(error)),
             Self::Other(why) if has_room() => Ok(why),
             trouble => {
                 tracing::warn!(%trouble, dir = %dir.display(), "a database cannot be opened");
@@ -105,11 +109,17 @@ impl Trouble {
     }
 }
 
+/// Whether the system itself said no. What a disk cannot read (EIO) is damage; so is whatever sled finds.
+fn is_refused(error: &std::io::Error) -> bool {
+    error.raw_os_error().is_some_and(|code| code != rustix::io::Errno::IO.raw_os_error())
+}
+
 /// sled answers some damage with an error and some with a panic; both mean the same to us.
 pub(crate) fn tried<T>(work: impl FnOnce() -> sled::Result<T>) -> Result<T, Trouble> {
     match std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)) {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(sled::Error::Io(error))) if files::is_full(&error) => Err(Trouble::Full(error)),
+        Ok(Err(sled::Error::Io(error))) if is_refused(&error) => Err(Trouble::System(error)),
         Ok(Err(error)) => Err(Trouble::Other(format!("sled: {error}"))),
         Err(panic) => {
             let text = panic
@@ -124,4 +134,23 @@ pub(crate) fn tried<T>(work: impl FnOnce() -> sled::Result<T>) -> Result<T, Trou
 /// The same for who needs the words alone.
 pub(crate) fn guarded<T>(work: impl FnOnce() -> sled::Result<T>) -> Result<T, String> {
     tried(work).map_err(|trouble| trouble.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn k4_only_damage_is_damage() {
+        let dir = tempfile::tempdir().unwrap();
+        // The system opens no directory for writing.
+        fs::create_dir(dir.path().join("db")).unwrap();
+        match open_sled(dir.path(), 1 << 20) {
+            Err(OpenError::Io { source, .. }) => assert!(source.raw_os_error().is_some()),
+            other => panic!("{other:?}"),
+        }
+        let refused = |code: rustix::io::Errno| is_refused(&code.into());
+        assert!(refused(rustix::io::Errno::MFILE) && refused(rustix::io::Errno::ACCESS));
+        assert!(!refused(rustix::io::Errno::IO));
+    }
 }

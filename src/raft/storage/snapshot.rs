@@ -11,6 +11,7 @@
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fs, io};
 
 use parking_lot::Mutex;
@@ -34,6 +35,8 @@ pub(crate) struct Snapshots {
     dir: PathBuf,
     /// The newest. Its files is kept, and the one before it: a transfer may be about to open it.
     current: Mutex<Option<Snapshot>>,
+    /// How many bytes there were of one that could not be written to its end; 0 after one that was.
+    half: AtomicU64,
 }
 
 impl Snapshots {
@@ -69,12 +72,23 @@ impl Snapshots {
                 }
             }
         }
-        Ok(Self { dir, current: Mutex::new(current) })
+        Ok(Self { dir, current: Mutex::new(current), half: AtomicU64::new(0) })
     }
 
     /// The newest.
     pub(crate) fn current(&self) -> Option<Snapshot> {
         self.current.lock().clone()
+    }
+
+    /// About how many bytes building this one writes: as many as the last one has, and more than there
+    /// were of one that did not fit.
+    pub(crate) fn bytes_to_build(&self, meta: &SnapshotMeta) -> u64 {
+        let current = self.current();
+        if current.as_ref().is_some_and(|current| current.meta.last_log_id == meta.last_log_id) {
+            return 0;
+        }
+        let last = current.map_or(0, |current| current.snapshot.bytes);
+        last.max(self.half.load(Ordering::Relaxed))
     }
 
     /// Writes a state as the newest snapshot. Blocking.
@@ -86,10 +100,13 @@ impl Snapshots {
         }
         let beside = files::beside(&self.path(meta));
         let written = write(&beside, meta, state).and_then(|()| self.adopt(&beside, meta));
+        let mut half = 0;
         if written.is_err() {
+            half = fs::metadata(&beside).map_or(0, |found| found.len());
             // Half a snapshot is of no use, and may be what fills the disk.
             let _ = fs::remove_file(&beside);
         }
+        self.half.store(half, Ordering::Relaxed);
         written
     }
 
@@ -152,16 +169,21 @@ impl Snapshots {
 
 /// Writes a state, synced, under that name.
 fn write(beside: &Path, meta: &SnapshotMeta, state: &Frozen) -> io::Result<()> {
-    let mut out =
-        Summed { inner: BufWriter::with_capacity(1 << 18, File::create(beside)?), crc: 0 };
+    let mut out = BufWriter::with_capacity(1 << 18, File::create(beside)?);
+    stream(&mut out, meta, state)?;
+    let file = out.into_inner().map_err(io::IntoInnerError::into_error)?;
+    file.sync_all()
+}
+
+/// Writes a state as a file of its own has it.
+pub(crate) fn stream(to: &mut impl Write, meta: &SnapshotMeta, state: &Frozen) -> io::Result<()> {
+    let mut out = Summed { inner: to, crc: 0 };
     let head = codec::seal(Kind::SnapshotHead, meta);
     out.write_all(&(head.len() as u32).to_le_bytes())?;
     out.write_all(&head)?;
     state.write(&mut out)?;
     let crc = out.crc;
-    out.write_all(&crc.to_le_bytes())?;
-    let file = out.inner.into_inner().map_err(io::IntoInnerError::into_error)?;
-    file.sync_all()
+    out.inner.write_all(&crc.to_le_bytes())
 }
 
 fn invalid(why: impl Into<String>) -> io::Error {
@@ -188,8 +210,12 @@ fn head(from: &mut impl Read) -> io::Result<SnapshotMeta> {
 
 /// Reads a file and checks it whole.
 pub(crate) fn load(path: &Path) -> io::Result<(SnapshotMeta, Machine)> {
-    let file = File::open(path)?;
-    let mut from = Summed { inner: BufReader::with_capacity(1 << 18, file), crc: 0 };
+    read(BufReader::with_capacity(1 << 18, File::open(path)?))
+}
+
+/// Reads a state to the end of what it is in, and checks it whole.
+pub(crate) fn read(from: impl Read) -> io::Result<(SnapshotMeta, Machine)> {
+    let mut from = Summed { inner: from, crc: 0 };
     let meta = head(&mut from)?;
     let machine = Machine::read(&mut from).map_err(|error| match error {
         LoadError::Newer(why) => io::Error::new(io::ErrorKind::Unsupported, why),
@@ -216,7 +242,7 @@ fn verify(path: &Path) -> io::Result<Snapshot> {
     Ok(Snapshot { meta, snapshot: SnapshotFile { path: path.to_owned(), bytes } })
 }
 
-fn check_end(mut from: Summed<BufReader<File>>) -> io::Result<()> {
+fn check_end(mut from: Summed<impl Read>) -> io::Result<()> {
     let expected = from.crc;
     let mut end = Vec::new();
     from.inner.read_to_end(&mut end)?;

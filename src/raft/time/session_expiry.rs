@@ -32,6 +32,8 @@ pub(crate) struct SessionClock {
     lives: Mutex<Lives>,
     /// Raised when the earliest deadline may have changed, or this node may lead now.
     moved: Notify,
+    /// The stamp that was applied last, and when.
+    stamped: Mutex<Option<(u64, BootInstant)>>,
     clock: Arc<dyn Clock>,
 }
 
@@ -71,7 +73,21 @@ impl Lives {
 impl SessionClock {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let (deadlines, lives) = (Mutex::default(), Mutex::default());
-        Self { deadlines, lives, moved: Notify::new(), clock }
+        Self { deadlines, lives, moved: Notify::new(), stamped: Mutex::default(), clock }
+    }
+
+    /// An entry was applied that has this stamp.
+    pub(crate) fn stamped(&self, stamp_ms: u64) {
+        let mut stamped = self.stamped.lock();
+        let known = stamped.map_or(0, |(known, _)| known);
+        *stamped = Some((stamp_ms.max(known), self.clock.now()));
+    }
+
+    /// The group's time of day: the last stamp and what has passed since. `None` before there is one.
+    pub(crate) fn time_ms(&self) -> Option<u64> {
+        let (stamp, at) = (*self.stamped.lock()).filter(|(stamp, _)| *stamp > 0)?;
+        let passed = u64::try_from((self.clock.now() - at).as_millis()).unwrap_or(u64::MAX);
+        Some(stamp.saturating_add(passed))
     }
 
     /// Takes in what an apply did.
@@ -152,6 +168,19 @@ mod tests {
         assert!(lives.both_live(old, new) && lives.both_live(new, old));
         lives.observe(&[Effect::SessionEnded { session: old, reason: EndReason::Expired }]);
         assert!(!lives.both_live(old, new));
+    }
+
+    #[test]
+    fn report_p20_the_time_of_day_goes_on_from_the_last_stamp_whatever_a_wall_clock_says() {
+        let clock = crate::clock::ManualClock::new();
+        let time = SessionClock::new(Arc::new(clock.clone()));
+        assert_eq!(time.time_ms(), None);
+        time.stamped(5_000);
+        clock.advance(std::time::Duration::from_secs(2));
+        assert_eq!(time.time_ms(), Some(7_000));
+        // A leader whose time is behind stamps with what was reached.
+        time.stamped(4_000);
+        assert_eq!(time.time_ms(), Some(5_000));
     }
 
     #[test]

@@ -1,7 +1,11 @@
 //! Messages between nodes: connections, envelopes, routes.
 
+pub(crate) mod append_routes;
+pub(crate) mod append_stream;
+pub(crate) mod frames;
 pub(crate) mod peers;
 pub(crate) mod raft_network;
+pub(crate) mod replication;
 pub(crate) mod request_error;
 pub(crate) mod routes;
 pub(crate) mod rpc;

@@ -5,19 +5,20 @@
 //! seconds are dropped, because a dead one in the pool starves a restarted peer.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::http::HeaderValue;
 use parking_lot::Mutex;
-use reqwest::redirect::Policy;
+use reqwest::header::AUTHORIZATION;
 use reqwest::{Client, RequestBuilder, Response, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
+use super::frames::Notes;
 use super::request_error::RequestError;
+use super::secret::Secret;
 use super::wire;
 use super::wire::{Header, Refusal};
 use crate::clock::{BootInstant, Clock};
@@ -32,7 +33,7 @@ use crate::raft::time::group_time::GroupTime;
 use crate::raft::time::renewal_age;
 use crate::raft::time::renewal_age::PeerClocks;
 use crate::types::NodeId;
-use crate::{outside, watch};
+use crate::{env, tls, watch};
 
 /// How long a connection may lie idle.
 const IDLE: Duration = Duration::from_secs(2);
@@ -45,7 +46,7 @@ pub(crate) const REACHABLE: Duration = Duration::from_millis(1500);
 
 /// Kinds of traffic; each has its own connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lane {
+pub(crate) enum TrafficClass {
     /// Heartbeats, votes, read indexes: small and urgent.
     Beat,
     /// Log entries.
@@ -54,78 +55,77 @@ pub(crate) enum Lane {
     Snapshot,
     /// Forwarded batches and administration.
     Forward,
-    /// Streams that end with the leader's process: each on a connection of its own.
+    /// What is kept open, each on a connection of its own: streams that end with the leader's process, and
+    /// those that carry log entries.
     Attend,
 }
 
 /// The HTTP clients of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct Clients {
-    beat: Client,
-    append: Client,
-    snapshot: Client,
-    forward: Client,
-    attend: Client,
+    secret: Secret,
+    beat: tls::client::Client,
+    append: tls::client::Client,
+    snapshot: tls::client::Client,
+    forward: tls::client::Client,
+    attend: tls::client::Client,
     #[cfg(feature = "test-util")]
     simulated: Option<crate::raft::simulated::SimHost>,
 }
 
 impl Clients {
-    /// Builds the clients. All carry the secret.
-    pub(crate) fn new(options: &NodeOptions) -> Result<Self, reqwest::Error> {
-        use reqwest::header::{AUTHORIZATION, HeaderMap};
-        let mut headers = HeaderMap::new();
-        // A secret is printable ASCII: that is checked when it is taken.
-        let mut value = HeaderValue::from_str(&options.secret.bearer())
-            .expect("a checked secret is a valid header value");
-        value.set_sensitive(true);
-        headers.insert(AUTHORIZATION, value);
-        let build = || {
-            let builder = Client::builder()
-                .no_proxy()
-                .redirect(Policy::none())
-                .http1_only()
-                .tcp_nodelay(true)
-                .connect_timeout(options.timing.connect)
-                .pool_idle_timeout(IDLE)
-                .default_headers(headers.clone());
-            options.hosts.iter().fold(builder, |builder, (name, ip)| {
-                // The port is the one the address names.
-                builder.resolve(name, SocketAddr::new(*ip, 0))
-            })
+    /// Builds the clients. All show the secret.
+    pub(crate) fn new(options: &NodeOptions) -> Self {
+        let usual = tls::client::Options {
+            idle: IDLE,
+            hosts: options.hosts.clone().into(),
+            ..tls::client::Options::new(options.timing.connect)
         };
-        let attend = build().pool_max_idle_per_host(0).tcp_keepalive(ALIVE).build()?;
-        let [beat, append, snapshot, forward] =
-            [build().build()?, build().build()?, build().build()?, build().build()?];
-        Ok(Self {
-            beat,
-            append,
-            snapshot,
-            forward,
-            attend,
+        let client = |options: &tls::client::Options, tls: &tls::Tls| {
+            tls::client::Client::new(tls.clone(), options.clone())
+        };
+        let attend = tls::client::Options { idle_max: 0, alive: ALIVE, ..usual.clone() };
+        Self {
+            secret: options.secret.clone(),
+            beat: client(&usual, &options.tls),
+            append: client(&usual, &options.tls),
+            snapshot: client(&usual, &options.tls),
+            forward: client(&usual, &options.tls),
+            attend: client(&attend, &options.tls),
             #[cfg(feature = "test-util")]
             simulated: options.simulated.clone(),
-        })
+        }
     }
 
-    /// The client of a kind of traffic.
-    pub(crate) fn of(&self, lane: Lane) -> &Client {
-        match lane {
-            Lane::Beat => &self.beat,
-            Lane::Append => &self.append,
-            Lane::Snapshot => &self.snapshot,
-            Lane::Forward => &self.forward,
-            Lane::Attend => &self.attend,
-        }
+    /// Makes requests.
+    pub(crate) fn requests(&self) -> &Client {
+        tls::client::requests()
     }
 
     /// Sends a request and returns once the head of the answer is there.
-    pub(crate) async fn send(&self, request: RequestBuilder) -> Result<Response, RequestError> {
+    pub(crate) async fn send(
+        &self,
+        lane: TrafficClass,
+        request: RequestBuilder,
+    ) -> Result<Response, RequestError> {
+        let mut request = request.build()?;
         #[cfg(feature = "test-util")]
         if let Some(place) = &self.simulated {
-            return place.send(request.build()?).await;
+            return place.send(request).await;
         }
-        Ok(request.send().await?)
+        // A secret is printable ASCII: that is checked when it is taken.
+        let mut bearer = HeaderValue::from_str(&self.secret.bearer())
+            .expect("a checked secret is a valid header value");
+        bearer.set_sensitive(true);
+        request.headers_mut().insert(AUTHORIZATION, bearer);
+        let client = match lane {
+            TrafficClass::Beat => &self.beat,
+            TrafficClass::Append => &self.append,
+            TrafficClass::Snapshot => &self.snapshot,
+            TrafficClass::Forward => &self.forward,
+            TrafficClass::Attend => &self.attend,
+        };
+        Ok(client.execute(request).await?)
     }
 }
 
@@ -290,7 +290,7 @@ impl Peers {
         let one_writer = self.recording.clone().lock_owned().await;
         let (dir, from, boot, nonce) = (self.dir.clone(), header.from, header.boot, header.nonce);
         // Whoever asked may have given up by the time it is written.
-        let written = outside::off_thread(move || {
+        let written = env::off_thread(move || {
             let _one_writer = one_writer;
             dir.meet(from, boot, nonce)
         });
@@ -340,20 +340,24 @@ impl Peers {
         heard.is_some_and(|at| self.clock.now() - at <= within)
     }
 
-    /// The client of a kind of traffic.
-    pub(crate) fn client(&self, lane: Lane) -> &Client {
-        self.clients.of(lane)
+    /// See [`Clients::requests`].
+    pub(crate) fn requests(&self) -> &Client {
+        self.clients.requests()
     }
 
     /// See [`Clients::send`].
-    pub(crate) async fn send(&self, request: RequestBuilder) -> Result<Response, RequestError> {
-        self.clients.send(request).await
+    pub(crate) async fn send(
+        &self,
+        lane: TrafficClass,
+        request: RequestBuilder,
+    ) -> Result<Response, RequestError> {
+        self.clients.send(lane, request).await
     }
 
     /// Asks a peer and waits for its checked answer.
     pub(crate) async fn call<Q, A>(
         &self,
-        lane: Lane,
+        lane: TrafficClass,
         to: (NodeId, &str),
         path: &str,
         question: &Q,
@@ -369,7 +373,7 @@ impl Peers {
     /// As [`Peers::call`], with a header of this name, which programs that do not know it pass over.
     pub(crate) async fn call_with<Q, A>(
         &self,
-        lane: Lane,
+        lane: TrafficClass,
         (to, address): (NodeId, &str),
         path: &str,
         question: &Q,
@@ -381,10 +385,9 @@ impl Peers {
         A: DeserializeOwned,
     {
         let body = wire::seal(Kind::Request, &self.header(to), question);
-        // A megabyte takes its time on a slow link; 8 MiB/s is slow.
-        let within = within + Duration::from_millis(body.len() as u64 >> 13);
+        let within = allowed(within, body.len());
         let mut request = self
-            .client(lane)
+            .requests()
             .post(format!("http://{address}{path}"))
             .timeout(within)
             .header(levels::HEADER, self.levels.announcement())
@@ -395,9 +398,27 @@ impl Peers {
         if let Some(said) = self.liveness.says() {
             request = request.header(liveness::HEADER, said);
         }
-        let response = self.clients.send(request).await;
+        let response = self.clients.send(lane, request).await;
         let response = response.map_err(|lost| failed(address, within, lost))?;
         self.answer(response, to, address, within).await
+    }
+
+    /// What is said with a question besides.
+    pub(super) fn notes(&self) -> Notes {
+        let level = Some(self.levels.announcement());
+        Notes { level, tolerance: self.liveness.says(), ..Notes::default() }
+    }
+
+    /// Whether there are messages only, and no connections.
+    #[cfg(feature = "test-util")]
+    pub(super) fn are_simulated(&self) -> bool {
+        self.clients.simulated.is_some()
+    }
+
+    /// Whether there are messages only, and no connections.
+    #[cfg(not(feature = "test-util"))]
+    pub(super) fn are_simulated(&self) -> bool {
+        false
     }
 
     /// Reads and checks the answer of a peer.
@@ -415,9 +436,20 @@ impl Peers {
         if status != StatusCode::OK {
             return Err(self.refused((to, address), status, &body).await);
         }
+        self.read((to, address), within, (said.as_ref(), clock.as_ref()), &body).await
+    }
+
+    /// Checks who has answered, and reads what. With it came the words of these two headers.
+    pub(super) async fn read<A: DeserializeOwned>(
+        &self,
+        (to, address): (NodeId, &str),
+        within: Duration,
+        (said, clock): (Option<&HeaderValue>, Option<&HeaderValue>),
+        body: &[u8],
+    ) -> Result<A, CallError> {
         let broken = |why: String| CallError::Broken { address: address.to_owned(), why };
         let (header, payload) =
-            wire::open(Kind::Response, &body).map_err(|error| broken(error.to_string()))?;
+            wire::open(Kind::Response, body).map_err(|error| broken(error.to_string()))?;
         if header.from != to {
             return Err(broken(format!("node {} answered for node {to}", header.from)));
         }
@@ -425,12 +457,13 @@ impl Peers {
         let answered = answered
             .map_err(|_| broken("the disk is too slow to record who has answered".to_owned()))?;
         answered.map_err(|refusal| broken(refusal.to_string()))?;
-        self.levels.heard(header.from, header.nonce, said.as_ref());
-        self.clocks.heard(&header, clock.as_ref());
+        self.levels.heard(header.from, header.nonce, said);
+        self.clocks.heard(&header, clock);
         wire::message(payload).map_err(|error| broken(error.to_string()))
     }
 
-    async fn refused(
+    /// What a refusal means.
+    pub(super) async fn refused(
         &self,
         (to, address): (NodeId, &str),
         status: StatusCode,
@@ -466,6 +499,12 @@ impl Peers {
             self.copied.send_replace(Some(refused.to_string()));
         }
     }
+}
+
+/// How long a call may take that says so much: a megabyte takes its time on a slow link.
+pub(super) fn allowed(within: Duration, bytes: usize) -> Duration {
+    // 8 MiB/s is slow.
+    within + Duration::from_millis(bytes as u64 >> 13)
 }
 
 /// What a failed request means.

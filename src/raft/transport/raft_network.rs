@@ -13,8 +13,10 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::HeaderValue;
-use futures_util::FutureExt;
+use axum::http::{HeaderValue, StatusCode};
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, Stream};
 use openraft::errors::{
     NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
 };
@@ -27,16 +29,18 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::AsyncReadExt;
 
-use super::peers::{CallError, Lane, Peers};
-use super::wire;
+use super::append_stream::{AppendStream, Sent};
+use super::frames::{Frame, FrameKind, Notes};
+use super::peers::{CallError, Peers, TrafficClass};
 use super::wire::SnapshotStart;
+use super::{replication, wire};
 use crate::codec::Kind;
 use crate::raft::node::options::Timing;
 use crate::raft::types::{Peer, SnapshotFile, TypeConfig, Vote};
 use crate::types::NodeId;
 
-/// Says with entries that the answer may name a later one that is held. openraft takes that for what it is,
-/// but where it is built with debug assertions, it asserts that nothing is named beyond what was sent.
+/// A header of appends: the follower may answer with a matching log id beyond the entries it was sent.
+/// openraft accepts that, except where it is built with debug assertions.
 pub(crate) const HELD: &str = "botmesh-held";
 
 /// Makes links.
@@ -51,13 +55,14 @@ impl Network {
         Self { peers, timing }
     }
 
-    fn link(&self, lane: Lane, target: NodeId, node: &Peer) -> Link {
+    fn link(&self, lane: TrafficClass, target: NodeId, node: &Peer) -> Link {
         Link {
             peers: self.peers.clone(),
             timing: self.timing,
             lane,
             target,
             given: node.address.clone(),
+            appends: AppendStream::default(),
         }
     }
 }
@@ -66,28 +71,38 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, target: NodeId, node: &Peer) -> Link {
-        self.link(Lane::Append, target, node)
+        self.link(TrafficClass::Append, target, node)
     }
 
     async fn new_heartbeat_client(&mut self, target: NodeId, node: &Peer) -> Link {
-        self.link(Lane::Beat, target, node)
+        self.link(TrafficClass::Beat, target, node)
     }
 
     async fn new_snapshot_client(&mut self, target: NodeId, node: &Peer) -> Link {
-        self.link(Lane::Snapshot, target, node)
+        self.link(TrafficClass::Snapshot, target, node)
     }
 }
 
+type Append = AppendEntriesRequest<TypeConfig>;
+type Appended = AppendEntriesResponse<TypeConfig>;
+
+fn asks_for_held(entries: &Append) -> bool {
+    !cfg!(debug_assertions) && !entries.entries.is_empty()
+}
+
 /// A way to one peer.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Link {
     peers: Arc<Peers>,
     timing: Timing,
-    lane: Lane,
+    lane: TrafficClass,
     target: NodeId,
     /// Where the membership saw it when the link was made; openraft keeps a link across changes
     /// that only move its node, so the address is looked up at each call.
     given: String,
+    /// Where log entries go. Heartbeats go as requests: openraft gives each up after the time to the next, so
+    /// nobody would ever notice that a kept connection leads nowhere.
+    pub(super) appends: AppendStream,
 }
 
 impl Link {
@@ -97,7 +112,7 @@ impl Link {
 
     async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
-        lane: Lane,
+        lane: TrafficClass,
         path: &str,
         question: &Q,
         within: Duration,
@@ -106,7 +121,47 @@ impl Link {
         self.peers.call(lane, (self.target, &address), path, question, within).await
     }
 
-    fn error(&self, action: RPCTypes, error: CallError) -> RPCError<TypeConfig> {
+    /// Sends log entries on the connection that is kept for them, where there is one.
+    pub(super) async fn send(&mut self, entries: &Append) -> Option<Sent> {
+        if self.lane != TrafficClass::Append {
+            return None;
+        }
+        let (address, within) = (self.address(), self.timing.append);
+        let (to, held) = ((self.target, &*address), asks_for_held(entries));
+        self.appends.send(&self.peers, to, entries, held, within).await
+    }
+
+    /// Reads what came on that connection.
+    pub(super) async fn read(&self, answer: Frame) -> Result<Appended, CallError> {
+        let address = self.address();
+        let to = (self.target, &*address);
+        let Frame { kind, notes: Notes { level, clock, .. }, body, .. } = answer;
+        if kind == FrameKind::Refusal {
+            return Err(self.peers.refused(to, StatusCode::CONFLICT, &body).await);
+        }
+        let said = (level.as_ref(), clock.as_ref());
+        self.peers.read(to, self.timing.append, said, &body).await
+    }
+
+    /// Nothing has come on it for too long.
+    pub(super) fn gave_up(&mut self) -> CallError {
+        self.appends.close();
+        CallError::Timeout { address: self.address(), within: self.timing.append }
+    }
+
+    /// Sends log entries, or a heartbeat, as a request.
+    pub(super) async fn request(
+        &self,
+        entries: &Append,
+        within: Option<Duration>,
+    ) -> Result<Appended, CallError> {
+        let held = asks_for_held(entries).then(|| (HELD, HeaderValue::from_static("1")));
+        let (address, within) = (self.address(), within.unwrap_or(self.timing.append));
+        let to = (self.target, &*address);
+        self.peers.call_with(self.lane, to, "/raft/append", entries, within, held).await
+    }
+
+    pub(super) fn error(&self, action: RPCTypes, error: CallError) -> RPCError<TypeConfig> {
         match error {
             // openraft waits before it tries an unreachable node again.
             CallError::Connect { .. } | CallError::Refused { .. } => {
@@ -128,15 +183,22 @@ impl RaftNetworkV2<TypeConfig> for Link {
 
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<TypeConfig>,
+        rpc: Append,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let asks = !cfg!(debug_assertions) && !rpc.entries.is_empty();
-        let held = asks.then(|| (HELD, HeaderValue::from_static("1")));
-        let (address, within) = (self.address(), self.timing.append);
-        let to = (self.target, address.as_str());
-        let answer = self.peers.call_with(self.lane, to, "/raft/append", &rpc, within, held).await;
+    ) -> Result<Appended, RPCError<TypeConfig>> {
+        let answer = self.request(&rpc, None).await;
         answer.map_err(|error| self.error(RPCTypes::AppendEntries, error))
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        _option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, replication::Outcome>, RPCError<TypeConfig>>>
+    where
+        S: Stream<Item = Append> + Send + Unpin + 'static,
+    {
+        std::future::ready(Ok(replication::replicate(self, input))).boxed()
     }
 
     async fn vote(
@@ -145,7 +207,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let within = self.timing.election_max;
-        let answer = self.call(Lane::Beat, "/raft/vote", &rpc, within).await;
+        let answer = self.call(TrafficClass::Beat, "/raft/vote", &rpc, within).await;
         answer.map_err(|error| self.error(RPCTypes::Vote, error))
     }
 
@@ -155,7 +217,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let within = self.timing.election_max;
-        let answer = self.call(Lane::Beat, "/raft/pre-vote", &rpc, within).await;
+        let answer = self.call(TrafficClass::Beat, "/raft/pre-vote", &rpc, within).await;
         answer.map_err(|error| self.error(RPCTypes::Vote, error))
     }
 
@@ -187,7 +249,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let within = self.timing.append;
         let path = "/raft/transfer-leader";
-        let answer = self.call(Lane::Beat, path, &req, within).await;
+        let answer = self.call(TrafficClass::Beat, path, &req, within).await;
         answer.map_err(|error| self.error(RPCTypes::TransferLeader, error))
     }
 
@@ -206,7 +268,7 @@ pub(crate) fn snapshot_deadline(bytes: u64) -> Duration {
 }
 
 /// A file in pieces of 256 KiB.
-fn chunks(
+pub(crate) fn chunks(
     file: tokio::fs::File,
 ) -> impl futures_util::Stream<Item = std::io::Result<bytes::Bytes>> + Send {
     futures_util::stream::try_unfold(file, |mut file| async move {
@@ -219,7 +281,7 @@ fn chunks(
 /// The head and behind it the file.
 async fn body(mut head: Vec<u8>, file: &std::path::Path) -> std::io::Result<reqwest::Body> {
     #[cfg(feature = "test-util")]
-    if crate::outside::seeded::is_on() {
+    if crate::env::seeded::is_on() {
         head.extend(std::fs::read(file)?);
         return Ok(head.into());
     }
@@ -249,11 +311,11 @@ impl Link {
         let within = snapshot_deadline(file.bytes);
         let request = self
             .peers
-            .client(Lane::Snapshot)
+            .requests()
             .post(format!("http://{address}/raft/snapshot"))
             .timeout(within)
             .body(body);
-        let response = self.peers.send(request).await;
+        let response = self.peers.send(TrafficClass::Snapshot, request).await;
         let response = response.map_err(|lost| super::peers::failed(&address, within, lost))?;
         self.peers.answer(response, self.target, &address, within).await
     }

@@ -6,6 +6,8 @@
 
 use std::io;
 
+use crate::tls::client::Error;
+
 /// Why there is no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RequestError {
@@ -28,26 +30,37 @@ impl RequestError {
     }
 }
 
+/// The innermost cause, in words, and whether a connection was refused. The outer ones only name the URL.
+fn cause(error: &(dyn std::error::Error + 'static)) -> (String, bool) {
+    let mut cause = error;
+    let mut refused = false;
+    loop {
+        refused |= cause
+            .downcast_ref::<io::Error>()
+            .is_some_and(|io| io.kind() == io::ErrorKind::ConnectionRefused);
+        match cause.source() {
+            Some(source) => cause = source,
+            None => return (cause.to_string(), refused),
+        }
+    }
+}
+
+impl From<Error> for RequestError {
+    fn from(error: Error) -> Self {
+        let (why, refused) = cause(&error);
+        match &error {
+            _ if error.is_connect() && refused => Self::Refused(why),
+            _ if error.is_connect() => Self::Connect(why),
+            Error::Timeout => Self::Timeout(why),
+            Error::Http(_) | Error::Request(_) => Self::Broken(why),
+        }
+    }
+}
+
+/// Of an answer's body: the question has arrived.
 impl From<reqwest::Error> for RequestError {
     fn from(error: reqwest::Error) -> Self {
-        // reqwest's own text only names the URL.
-        let mut cause: &dyn std::error::Error = &error;
-        let mut refused = false;
-        loop {
-            refused |= cause
-                .downcast_ref::<io::Error>()
-                .is_some_and(|io| io.kind() == io::ErrorKind::ConnectionRefused);
-            match cause.source() {
-                Some(source) => cause = source,
-                None => break,
-            }
-        }
-        let why = cause.to_string();
-        match () {
-            () if error.is_connect() && refused => Self::Refused(why),
-            () if error.is_connect() => Self::Connect(why),
-            () if error.is_timeout() => Self::Timeout(why),
-            () => Self::Broken(why),
-        }
+        let (why, _) = cause(&error);
+        if error.is_timeout() { Self::Timeout(why) } else { Self::Broken(why) }
     }
 }

@@ -14,24 +14,24 @@ use axum::extract::{DefaultBodyLimit, State};
 use axum::http::HeaderMap;
 use axum::routing::post;
 use futures_util::StreamExt;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use tokio::io::AsyncWriteExt;
 
-use super::raft_network::{HELD, snapshot_deadline};
-use super::rpc::{Answer, Asked, answer, failed, not_serving};
+use super::raft_network::snapshot_deadline;
+use super::rpc::{RpcRequest, RpcResult, answer, failed, has_room};
 use super::wire::{ReadIndex, Refusal, SnapshotStart};
+use super::{append_routes, append_stream};
 use crate::codec::DECODE_BYTES_MAX;
+use crate::env;
 use crate::machine::Command;
-use crate::outside;
+use crate::raft::blobs::exchange as blob_exchange;
 use crate::raft::failover::{exchange, leader_stream};
 use crate::raft::member::{Member, own_propose, own_read_index};
-use crate::raft::membership::{levels, liveness, stopping};
-use crate::raft::node::shared::Inner;
+use crate::raft::membership::stopping;
+use crate::raft::node::shared::NodeState;
 use crate::raft::proposals::renewal_age_max;
 use crate::raft::time::renewal_age;
-use crate::raft::types::{LogId, Proposal, SnapshotFile, TypeConfig};
+use crate::raft::types::{Proposal, Role, SnapshotFile, TypeConfig};
 
 /// Of an append: as much as decodes.
 const APPEND_BYTES_MAX: usize = DECODE_BYTES_MAX;
@@ -41,10 +41,11 @@ const SMALL_BYTES_MAX: usize = 1 << 20;
 const FORWARD_BYTES_MAX: usize = 8 << 20;
 
 /// The routes between nodes.
-pub(crate) fn routes() -> Router<Arc<Inner>> {
+pub(crate) fn routes() -> Router<Arc<NodeState>> {
     let limit = DefaultBodyLimit::max;
     Router::new()
-        .route("/raft/append", post(append).layer(limit(APPEND_BYTES_MAX)))
+        .route("/raft/append", post(append_routes::append).layer(limit(APPEND_BYTES_MAX)))
+        .route(append_stream::PATH, post(append_routes::open_stream))
         .route("/raft/vote", post(vote).layer(limit(SMALL_BYTES_MAX)))
         .route("/raft/pre-vote", post(pre_vote).layer(limit(SMALL_BYTES_MAX)))
         .route("/raft/transfer-leader", post(transfer_leader).layer(limit(SMALL_BYTES_MAX)))
@@ -52,70 +53,51 @@ pub(crate) fn routes() -> Router<Arc<Inner>> {
         .route("/raft/attend", post(leader_stream::attend).layer(limit(SMALL_BYTES_MAX)))
         .route("/raft/suspect", post(exchange::suspect).layer(limit(SMALL_BYTES_MAX)))
         .route(stopping::PATH, post(stopping::stopping).layer(limit(SMALL_BYTES_MAX)))
+        .route(
+            blob_exchange::PATH,
+            post(blob_exchange::blob).layer(limit(blob_exchange::MESSAGE_BYTES_MAX)),
+        )
         .route("/raft/forward", post(forward).layer(limit(FORWARD_BYTES_MAX)))
         .route("/raft/snapshot", post(snapshot).layer(DefaultBodyLimit::disable()))
 }
 
-async fn append(State(inner): State<Arc<Inner>>, headers: HeaderMap, body: Bytes) -> Answer {
-    let asked = Asked::<AppendEntriesRequest<TypeConfig>>::open(&inner, &body).await?;
-    asked.member.peers.levels.led(&asked.from, headers.get(levels::HEADER));
-    asked.member.peers.liveness.led(headers.get(liveness::HEADER), asked.member.clock.now());
-    if !asked.question.entries.is_empty() {
-        has_room(&asked.member)?;
-    }
-    let last = asked.question.entries.last().map(|entry| entry.log_id);
-    // Looked up before: who has applied more than this leader knows has a later one's vote, and refuses.
-    let held = asked.member.held().filter(|_| headers.contains_key(HELD));
-    let response = asked.member.raft.append_entries(asked.question).await.map_err(failed)?;
-    if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-        asked.member.heard_leader(asked.from.from);
-    }
-    let response = up_to_held(response, last, held);
-    Ok(answer(&asked.member, &asked.from, &response))
-}
-
-/// What a follower holds of a leader's log beyond the entries it was sent: see [`super::raft_network`].
-fn up_to_held(
-    response: AppendEntriesResponse<TypeConfig>,
-    last: Option<LogId>,
-    held: Option<LogId>,
-) -> AppendEntriesResponse<TypeConfig> {
-    match response {
-        AppendEntriesResponse::Success if last.is_some() && held > last => {
-            AppendEntriesResponse::PartialSuccess(held)
-        }
-        response => response,
-    }
-}
-
-async fn vote(State(inner): State<Arc<Inner>>, body: Bytes) -> Answer {
-    let asked = Asked::<VoteRequest<TypeConfig>>::open(&inner, &body).await?;
+async fn vote(State(inner): State<Arc<NodeState>>, body: Bytes) -> RpcResult {
+    let asked = RpcRequest::<VoteRequest<TypeConfig>>::open(&inner, &body).await?;
     let response = asked.member.raft.vote(asked.question).await.map_err(failed)?;
     Ok(answer(&asked.member, &asked.from, &response))
 }
 
-async fn pre_vote(State(inner): State<Arc<Inner>>, body: Bytes) -> Answer {
-    let asked = Asked::<VoteRequest<TypeConfig>>::open(&inner, &body).await?;
+async fn pre_vote(State(inner): State<Arc<NodeState>>, body: Bytes) -> RpcResult {
+    let asked = RpcRequest::<VoteRequest<TypeConfig>>::open(&inner, &body).await?;
     let response = asked.member.raft.pre_vote(asked.question).await.map_err(failed)?;
     Ok(answer(&asked.member, &asked.from, &response))
 }
 
-async fn transfer_leader(State(inner): State<Arc<Inner>>, body: Bytes) -> Answer {
-    let asked = Asked::<TransferLeaderRequest<TypeConfig>>::open(&inner, &body).await?;
+async fn transfer_leader(State(inner): State<Arc<NodeState>>, body: Bytes) -> RpcResult {
+    let asked = RpcRequest::<TransferLeaderRequest<TypeConfig>>::open(&inner, &body).await?;
     has_room(&asked.member)?;
     let response =
         asked.member.raft.handle_transfer_leader(asked.question).await.map_err(failed)?;
     Ok(answer(&asked.member, &asked.from, &response))
 }
 
-async fn read_index(State(inner): State<Arc<Inner>>, body: Bytes) -> Answer {
-    let asked = Asked::<ReadIndex>::open(&inner, &body).await?;
+async fn read_index(State(inner): State<Arc<NodeState>>, body: Bytes) -> RpcResult {
+    let asked = RpcRequest::<ReadIndex>::open(&inner, &body).await?;
+    // Others ask this to learn who is there, and whoever takes no entries is no part of a majority. A
+    // leader is asked for reads, which need no room.
+    if asked.member.role() != Role::Leader {
+        has_room(&asked.member)?;
+    }
     let response = own_read_index(&asked.member).await;
     Ok(answer(&asked.member, &asked.from, &response))
 }
 
-async fn forward(State(inner): State<Arc<Inner>>, headers: HeaderMap, body: Bytes) -> Answer {
-    let asked = Asked::<Proposal>::open(&inner, &body).await?;
+async fn forward(
+    State(inner): State<Arc<NodeState>>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> RpcResult {
+    let asked = RpcRequest::<Proposal>::open(&inner, &body).await?;
     // Decoded here, because an entry that does not decode would stop every node, and because the
     // leader stamps it, not the sender.
     let mut batch = asked.question.open()?;
@@ -144,15 +126,10 @@ fn drop_late_renewals(member: &Member, commands: &mut [Command], age: Duration) 
     }
 }
 
-/// Refuses what would fill a disk that is nearly full.
-fn has_room(member: &Member) -> Result<(), Refusal> {
-    member.disk.unavailable_reason().map_or(Ok(()), |why| Err(not_serving(why)))
-}
-
 /// The head of a snapshot: an envelope behind its length.
 const HEAD_BYTES_MAX: usize = 1 << 20;
 
-async fn snapshot(State(inner): State<Arc<Inner>>, body: Body) -> Answer {
+async fn snapshot(State(inner): State<Arc<NodeState>>, body: Body) -> RpcResult {
     let mut stream = body.into_data_stream();
     let mut buffer = Vec::new();
     let head = loop {
@@ -169,12 +146,18 @@ async fn snapshot(State(inner): State<Arc<Inner>>, body: Body) -> Answer {
         let piece = piece.map_err(failed)?.ok_or_else(|| failed("the snapshot has no head"))?;
         buffer.extend_from_slice(&piece.map_err(failed)?);
     };
-    let asked = Asked::<SnapshotStart>::open(&inner, &buffer[4..4 + head]).await?;
+    let asked = RpcRequest::<SnapshotStart>::open(&inner, &buffer[4..4 + head]).await?;
     let start = &asked.question;
     has_room(&asked.member)?;
     if start.bytes > inner.options.limits.snapshot_bytes_max {
         let why = format!("a snapshot of {} bytes is over this node's limit", start.bytes);
         return Err(Refusal::Malformed { why });
+    }
+    let (disk, bytes) = (asked.member.disk.clone(), start.bytes);
+    let bears = env::off_thread(move || disk.bears("the leader's snapshot", bytes)).await;
+    if !bears.map_err(failed)? {
+        let why = format!("its disk has no room for a snapshot of {bytes} bytes");
+        return Err(Refusal::NotServing { why });
     }
     let path = asked.member.incoming_snapshot().map_err(failed)?;
     let received = receive(&path, &buffer[4 + head..], stream, start.bytes);
@@ -189,7 +172,7 @@ async fn snapshot(State(inner): State<Arc<Inner>>, body: Body) -> Answer {
         Err(error) => Err(error),
     };
     // Installed means renamed away; what is still there was not wanted.
-    let _ = outside::off_thread(move || std::fs::remove_file(&path)).await;
+    let _ = env::off_thread(move || std::fs::remove_file(&path)).await;
     asked.member.heard_leader(asked.from.from);
     Ok(answer(&asked.member, &asked.from, &response?))
 }
@@ -205,7 +188,7 @@ async fn receive(
         std::io::Error::other(format!("the snapshot has {found} bytes instead of {bytes}"))
     };
     #[cfg(feature = "test-util")]
-    if crate::outside::seeded::is_on() {
+    if crate::env::seeded::is_on() {
         let mut whole = first.to_vec();
         while let Some(piece) = stream.next().await {
             whole.extend_from_slice(&piece.map_err(std::io::Error::other)?);
@@ -230,25 +213,4 @@ async fn receive(
         return Err(wrong(written));
     }
     file.sync_all().await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::raft::storage::log::test_log_id;
-
-    #[test]
-    fn e7_a_follower_names_what_it_holds_beyond_what_it_was_sent() {
-        let id = |index| Some(test_log_id(2, index));
-        let success = || AppendEntriesResponse::Success;
-        let held = AppendEntriesResponse::PartialSuccess(id(300));
-        assert_eq!(up_to_held(success(), id(8), id(300)), held);
-        // Not asked, or nothing more is held; a heartbeat; a refusal.
-        for (last, holds) in [(id(8), None), (id(300), id(300)), (id(301), id(300)), (None, id(9))]
-        {
-            assert_eq!(up_to_held(success(), last, holds), success());
-        }
-        let conflict = || AppendEntriesResponse::Conflict;
-        assert_eq!(up_to_held(conflict(), id(8), id(300)), conflict());
-    }
 }

@@ -13,7 +13,7 @@ use crate::codec::Kind;
 use crate::group::Unavailable;
 use crate::raft::member::Member;
 use crate::raft::membership::{claim, levels};
-use crate::raft::node::shared::Inner;
+use crate::raft::node::shared::NodeState;
 use crate::raft::time::renewal_age;
 
 impl IntoResponse for Refusal {
@@ -30,14 +30,14 @@ impl IntoResponse for Refusal {
 }
 
 /// A question that has passed every check.
-pub(crate) struct Asked<Q> {
+pub(crate) struct RpcRequest<Q> {
     pub(crate) member: Arc<Member>,
     pub(crate) from: Header,
     pub(crate) question: Q,
 }
 
-impl<Q: DeserializeOwned> Asked<Q> {
-    pub(crate) async fn open(inner: &Inner, body: &[u8]) -> Result<Self, Refusal> {
+impl<Q: DeserializeOwned> RpcRequest<Q> {
+    pub(crate) async fn open(inner: &NodeState, body: &[u8]) -> Result<Self, Refusal> {
         let member = inner.member().map_err(not_serving)?;
         let (from, payload) = wire::open(Kind::Request, body)?;
         match member.peers.check(&from) {
@@ -70,8 +70,13 @@ pub(crate) fn not_serving(why: Unavailable) -> Refusal {
     Refusal::NotServing { why }
 }
 
+/// Refuses what would fill a disk that is nearly full.
+pub(crate) fn has_room(member: &Member) -> Result<(), Refusal> {
+    member.disk.unavailable_reason().map_or(Ok(()), |why| Err(not_serving(why)))
+}
+
 pub(crate) fn failed(error: impl std::fmt::Display) -> Refusal {
     Refusal::Failed { why: error.to_string() }
 }
 
-pub(crate) type Answer = Result<Response, Refusal>;
+pub(crate) type RpcResult = Result<Response, Refusal>;

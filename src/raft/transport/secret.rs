@@ -2,17 +2,23 @@
 //!
 //! Compared in constant time, so that the time of a refusal tells nothing about the secret. It
 //! never appears in `Debug` output, in errors or in logs.
+//!
+//! A group changes its secret without a stop: for a while its nodes accept several, and show the first of
+//! them ([`Secret::renew`]).
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use parking_lot::RwLock;
 use subtle::ConstantTimeEq;
 
 /// The shortest secret that is taken, in bytes.
 const BYTES_MIN: usize = 16;
 /// The longest, in bytes.
 const BYTES_MAX: usize = 1024;
+/// Accepted at a time: the one in use, the one before it, the one after it.
+const ACCEPTED_MAX: usize = 3;
 
 /// Why a secret was not taken.
 #[derive(Debug, thiserror::Error)]
@@ -37,11 +43,23 @@ pub enum SecretError {
         "the cluster secret holds a blank, control or non-ASCII character; use printable ASCII"
     )]
     Character,
+    /// Too many lines in its file.
+    #[error("{found} cluster secrets are too many, one a line; use at most {ACCEPTED_MAX}")]
+    TooMany {
+        /// How many.
+        found: usize,
+    },
 }
 
-/// The secret all nodes of a group share.
+/// The secret all nodes of a group share. Clones change together.
 #[derive(Clone)]
-pub struct Secret(Arc<str>);
+pub struct Secret {
+    /// What it was made of.
+    text: Arc<str>,
+    /// All that are accepted, the one in use first. A lock: read with every request, written when an operator
+    /// changes the secret.
+    accepted: Arc<RwLock<Arc<[Arc<str>]>>>,
+}
 
 impl Secret {
     /// Checks and takes a secret.
@@ -54,37 +72,68 @@ impl Secret {
     /// assert!(!secret.admits(None));
     /// ```
     pub fn new(text: impl AsRef<str>) -> Result<Self, SecretError> {
-        let text = text.as_ref();
-        if !(BYTES_MIN..=BYTES_MAX).contains(&text.len()) {
-            return Err(SecretError::Length { bytes: text.len() });
-        }
-        if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(SecretError::Character);
-        }
-        Ok(Self(text.into()))
+        Self::of([text.as_ref()])
     }
 
-    /// Reads a secret from a file; white space around it does not count.
+    fn of<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Self, SecretError> {
+        let mut accepted: Vec<Arc<str>> = Vec::new();
+        for text in texts {
+            if !(BYTES_MIN..=BYTES_MAX).contains(&text.len()) {
+                return Err(SecretError::Length { bytes: text.len() });
+            }
+            if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+                return Err(SecretError::Character);
+            }
+            accepted.push(text.into());
+        }
+        match accepted.first().cloned() {
+            Some(_) if accepted.len() > ACCEPTED_MAX => {
+                Err(SecretError::TooMany { found: accepted.len() })
+            }
+            Some(text) => Ok(Self { text, accepted: Arc::new(RwLock::new(accepted.into())) }),
+            None => Err(SecretError::Length { bytes: 0 }),
+        }
+    }
+
+    /// Reads a secret from a file. Each line is one that is accepted, and the first is the one in use; white
+    /// space around them does not count.
     pub fn from_file(path: &Path) -> Result<Self, SecretError> {
         let text = std::fs::read_to_string(path)
             .map_err(|source| SecretError::Read { path: path.to_owned(), source })?;
-        Self::new(text.trim())
+        Self::of(text.lines().map(str::trim).filter(|line| !line.is_empty()))
+    }
+
+    /// Takes over what another accepts and uses, for all clones.
+    pub fn renew(&self, other: &Self) {
+        let accepted = other.accepted();
+        *self.accepted.write() = accepted;
+    }
+
+    /// All that are accepted, the one in use first.
+    pub(crate) fn accepted(&self) -> Arc<[Arc<str>]> {
+        self.accepted.read().clone()
+    }
+
+    /// The one in use.
+    pub(crate) fn in_use(&self) -> Arc<str> {
+        // There is always one.
+        self.accepted.read().first().unwrap_or(&self.text).clone()
     }
 
     /// A fresh random secret.
     pub fn random() -> Self {
         let text = format!("{}{}", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple());
-        Self(text.into())
+        Self::new(text).expect("a random secret is printable and long enough")
     }
 
-    /// The secret itself, to be written to its file.
+    /// The secret that this was made of, to be written to its file.
     pub fn reveal(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     /// What a request carries in `Authorization`.
     pub fn bearer(&self) -> String {
-        format!("Bearer {}", self.0)
+        format!("Bearer {}", self.in_use())
     }
 
     /// Whether this `Authorization` header opens the door.
@@ -96,7 +145,9 @@ impl Secret {
             return false;
         };
         // Unequal lengths compare unequal at once; the length of the secret is not secret.
-        bool::from(self.0.as_bytes().ct_eq(given))
+        let accepted = self.accepted();
+        let equal = |secret: &Arc<str>| u8::from(bool::from(secret.as_bytes().ct_eq(given)));
+        accepted.iter().map(equal).sum::<u8>() > 0
     }
 }
 
@@ -123,6 +174,32 @@ mod tests {
         assert!(!secret.admits(Some(format!("{whole}x").as_bytes())));
         assert!(!secret.admits(Some(secret.reveal().as_bytes())));
         assert!(!secret.admits(None));
+    }
+
+    #[test]
+    fn k5_a_secret_is_changed_while_two_are_accepted() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("secret");
+        let read = |text: &str| {
+            std::fs::write(&path, text).unwrap();
+            Secret::from_file(&path)
+        };
+        let (old, new) = ("the-old-secret-of-all", "the-new-secret-of-all");
+        let secret = read(old).unwrap();
+        let clone = secret.clone();
+        let bearers = [old, new].map(|text| format!("Bearer {text}"));
+        let accepts = || [0, 1].map(|at| clone.admits(Some(bearers[at].as_bytes())));
+        assert_eq!(accepts(), [true, false]);
+        secret.renew(&read(&format!("{old}\n{new}\n")).unwrap());
+        assert_eq!((accepts(), clone.bearer()), ([true, true], bearers[0].clone()));
+        secret.renew(&read(&format!("{new}\n{old}\n")).unwrap());
+        assert_eq!((accepts(), clone.bearer()), ([true, true], bearers[1].clone()));
+        secret.renew(&read(new).unwrap());
+        assert_eq!((accepts(), clone.bearer()), ([false, true], bearers[1].clone()));
+        assert!(matches!(read("\n"), Err(SecretError::Length { bytes: 0 })));
+        assert!(matches!(read(&format!("{old}\nshort")), Err(SecretError::Length { bytes: 5 })));
+        let four = [old; 4].join("\n");
+        assert!(matches!(read(&four), Err(SecretError::TooMany { found: 4 })));
     }
 
     #[test]

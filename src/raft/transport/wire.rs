@@ -100,10 +100,23 @@ impl From<DecodeError> for Refusal {
 
 /// Puts header and message into an envelope.
 pub(crate) fn seal<T: Serialize>(kind: Kind, header: &Header, message: &T) -> Vec<u8> {
-    let mut bytes = codec::begin(kind, 256);
-    codec::encode_onto(header, &mut bytes);
-    codec::encode_onto(message, &mut bytes);
-    codec::finish(bytes)
+    let mut bytes = Vec::with_capacity(256);
+    seal_onto(kind, header, message, &mut bytes);
+    bytes
+}
+
+/// As [`seal`], behind what is there.
+pub(crate) fn seal_onto<T: Serialize>(
+    kind: Kind,
+    header: &Header,
+    message: &T,
+    bytes: &mut Vec<u8>,
+) {
+    let at = bytes.len();
+    codec::begin_onto(kind, bytes);
+    codec::encode_onto(header, bytes);
+    codec::encode_onto(message, bytes);
+    codec::stamp(&mut bytes[at..]);
 }
 
 /// Opens an envelope up to its header; the rest is the message.
@@ -166,7 +179,7 @@ mod tests {
 
     use super::*;
     use crate::codec::hostile;
-    use crate::codec::hostile::settles;
+    use crate::codec::hostile::survives_a_round_trip;
     use crate::machine::Admit;
     use crate::machine::Authority;
     use crate::machine::Batch;
@@ -288,20 +301,20 @@ mod tests {
 
     /// Takes a payload for each of these things.
     fn take_for_everything(payload: &[u8]) {
-        settles::<Batch>(payload);
-        settles::<Proposal>(payload);
-        settles::<AppendEntriesRequest<TypeConfig>>(payload);
-        settles::<AppendEntriesResponse<TypeConfig>>(payload);
-        settles::<VoteRequest<TypeConfig>>(payload);
-        settles::<VoteResponse<TypeConfig>>(payload);
-        settles::<TransferLeaderRequest<TypeConfig>>(payload);
-        settles::<SnapshotStart>(payload);
-        settles::<Suspicion>(payload);
-        settles::<Opinion>(payload);
-        settles::<ForwardAnswer>(payload);
-        settles::<ReadIndex>(payload);
-        settles::<ReadIndexAnswer>(payload);
-        settles::<Header>(payload);
+        survives_a_round_trip::<Batch>(payload);
+        survives_a_round_trip::<Proposal>(payload);
+        survives_a_round_trip::<AppendEntriesRequest<TypeConfig>>(payload);
+        survives_a_round_trip::<AppendEntriesResponse<TypeConfig>>(payload);
+        survives_a_round_trip::<VoteRequest<TypeConfig>>(payload);
+        survives_a_round_trip::<VoteResponse<TypeConfig>>(payload);
+        survives_a_round_trip::<TransferLeaderRequest<TypeConfig>>(payload);
+        survives_a_round_trip::<SnapshotStart>(payload);
+        survives_a_round_trip::<Suspicion>(payload);
+        survives_a_round_trip::<Opinion>(payload);
+        survives_a_round_trip::<ForwardAnswer>(payload);
+        survives_a_round_trip::<ReadIndex>(payload);
+        survives_a_round_trip::<ReadIndexAnswer>(payload);
+        survives_a_round_trip::<Header>(payload);
         if let Ok(proposal) = message::<Proposal>(payload) {
             let _ = proposal.open();
         }

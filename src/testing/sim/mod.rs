@@ -38,7 +38,7 @@ pub use handle::{Gone, Sim};
 pub use replica::Replica;
 pub use user::SimUser;
 
-use crate::outside::seeded;
+use crate::env::seeded;
 use crate::raft::simulated::{HostClock, Net};
 use crate::raft::{NodeLimits, Secret, Timing};
 use handle::{Order, Shared};

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::clock::Clock;
 use crate::coordinator::{CoordinatorOptions, RaftCoordinator};
-use crate::outside::seeded;
+use crate::env::seeded;
 use crate::provider::scripted::ScriptedProvider;
 use crate::raft::Node;
 use crate::raft::simulated::Net;

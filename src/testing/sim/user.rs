@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::Sim;
-use crate::outside::seeded;
+use crate::env::seeded;
 use crate::provider::scripted::{Heard, ScriptedProvider};
 
 /// For how long a user tries, and listens.

@@ -200,14 +200,14 @@ impl Chunk {
 
 /// Why records are no chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum ChunkError {
     /// Parts are missing at the end; all before are there.
     Incomplete,
     /// Anything else.
     Damaged(String),
 }
 
-impl From<DecodeError> for Fault {
+impl From<DecodeError> for ChunkError {
     fn from(error: DecodeError) -> Self {
         Self::Damaged(error.to_string())
     }
@@ -219,27 +219,27 @@ pub(crate) fn assemble<E>(
     first: u64,
     value: &[u8],
     mut next: impl FnMut() -> Result<Option<(sled::IVec, sled::IVec)>, E>,
-) -> Result<Result<Chunk, Fault>, E> {
+) -> Result<Result<Chunk, ChunkError>, E> {
     let parsed = match open(value) {
         Ok((head, body)) if head.part == 0 && head.first == first => (head, body.to_vec()),
         Ok((head, _)) => {
-            return Ok(Err(Fault::Damaged(format!("entry {first}'s record says {head:?}"))));
+            return Ok(Err(ChunkError::Damaged(format!("entry {first}'s record says {head:?}"))));
         }
         Err(error) => return Ok(Err(error.into())),
     };
     let (head, mut body) = parsed;
     for part in 1..head.parts {
-        let Some((key, value)) = next()? else { return Ok(Err(Fault::Incomplete)) };
+        let Some((key, value)) = next()? else { return Ok(Err(ChunkError::Incomplete)) };
         if key[..] != key::chunk(first, part) {
             let after = u64::from_be_bytes(std::array::from_fn(|i| *key.get(i + 1).unwrap_or(&0)));
             let fault = format!("entry {first} lacks part {part}; entry {after} follows");
-            return Ok(Err(Fault::Damaged(fault)));
+            return Ok(Err(ChunkError::Damaged(fault)));
         }
         match open(&value) {
             Ok((found, more)) if found == (Head { part, ..head }) => body.extend_from_slice(more),
             Ok((found, _)) => {
                 let fault = format!("part {part} of entry {first} says {found:?}");
-                return Ok(Err(Fault::Damaged(fault)));
+                return Ok(Err(ChunkError::Damaged(fault)));
             }
             Err(error) => return Ok(Err(error.into())),
         }
@@ -247,8 +247,9 @@ pub(crate) fn assemble<E>(
     Ok(decode(head, &body))
 }
 
-fn decode(head: Head, mut body: &[u8]) -> Result<Chunk, Fault> {
-    let damaged = |why: &str| Fault::Damaged(format!("the chunk at entry {}: {why}", head.first));
+fn decode(head: Head, mut body: &[u8]) -> Result<Chunk, ChunkError> {
+    let damaged =
+        |why: &str| ChunkError::Damaged(format!("the chunk at entry {}: {why}", head.first));
     let mut hash = head.before;
     let mut entries = Vec::with_capacity(head.count.min(4096) as usize);
     for index in (head.first..).take(head.count as usize) {
@@ -340,7 +341,7 @@ mod tests {
     }
 
     /// The chunk again, and the stored records it was read from.
-    fn assembled(first: u64, records: &[Stored]) -> Result<Chunk, Fault> {
+    fn assembled(first: u64, records: &[Stored]) -> Result<Chunk, ChunkError> {
         let mut rest = records[1..].iter().map(|(key, value)| (key.into(), value[..].into()));
         assemble(first, &records[0].1, || Ok::<_, ()>(rest.next())).unwrap()
     }

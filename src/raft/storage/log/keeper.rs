@@ -50,7 +50,7 @@ pub(crate) enum Work {
     Sync(Sender<Durable>),
 }
 
-pub(crate) struct Keeper {
+pub(crate) struct SledWriter {
     db: sled::Db,
     /// A second handle of sled's file: its flush does not reach the disk's own cache.
     sync: File,
@@ -86,8 +86,8 @@ pub(crate) fn or_die<T>(what: &str, result: Result<T, String>) -> T {
     result.unwrap_or_else(|why| fatal(what, &why))
 }
 
-impl Keeper {
-    /// Goes on where sled ends; what the tail has beyond it is to be given to [`Keeper::take`].
+impl SledWriter {
+    /// Goes on where sled ends; what the tail has beyond it is to be given to [`SledWriter::take`].
     pub(crate) fn new(recovered: Recovered, tail: TailFrom) -> Self {
         let Recovered { base, last, hash, vote, committed, marker, db, sync, .. } = recovered;
         Self {
@@ -300,12 +300,12 @@ impl Keeper {
     }
 
     fn truncate(&mut self, keep: Option<LogId>) {
-        self.cut_behind(keep);
-        // Only now: what is said of sled before it is of the entries before it.
+        self.truncate_behind(keep);
+        // Counted last, so that the view passes over what was reported before the truncation.
         self.truncations += 1;
     }
 
-    fn cut_behind(&mut self, keep: Option<LogId>) {
+    fn truncate_behind(&mut self, keep: Option<LogId>) {
         let base_next = self.base.map_or(0, |base| base.log_id.index + 1);
         let keep = keep.filter(|keep| keep.index >= base_next);
         let next = keep.map_or(base_next, |keep| keep.index + 1);

@@ -11,7 +11,7 @@
 //!               Writer (a thread): drain the queue → a record of the tail, twice → sync_data
 //!                  │                → callbacks, in order
 //!                  ▼ behind that
-//!               Keeper (a thread): chunks → batches → sled → now and then flush, sync_data, marker
+//!               SledWriter (a thread): chunks → batches → sled → now and then flush, sync_data, marker
 //! ```
 //!
 //! Invariants:
@@ -53,8 +53,9 @@ use tokio::sync::oneshot;
 use super::data_dir::DataDir;
 use super::files::{OpenError, fatal};
 use super::marker::{Durable, TailFrom};
+use crate::raft::timeline::{self, Stage};
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
-use keeper::Keeper;
+use keeper::SledWriter;
 use recover::Recovered;
 use stall::Stall;
 use tail::Tail;
@@ -91,11 +92,11 @@ impl Default for LogOptions {
 /// The log. Clones share it; the last one closes it.
 #[derive(Clone, Debug)]
 pub(crate) struct LogStore {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct SharedLog {
     stall: Stall,
     view: Arc<Mutex<View>>,
     /// Set to `None` to close.
@@ -111,23 +112,55 @@ pub(crate) struct Shared {
 /// The way to whoever makes things durable.
 #[derive(Debug)]
 enum Queue {
-    Writer(mpsc::Sender<Op>),
+    Writer(ToWriter),
     #[cfg(feature = "test-util")]
     Simulated(simulated::Queue),
 }
 
+/// The way to the writer's thread. What is committed is written when something else is, and alone it would
+/// wake the thread at every commit: it is kept back until then.
+#[derive(Debug)]
+struct ToWriter {
+    ops: mpsc::Sender<Op>,
+    committed: Option<Option<LogId>>,
+}
+
+impl ToWriter {
+    fn send(&mut self, op: Op) -> bool {
+        if let Op::Committed(committed) = op {
+            self.committed = Some(committed);
+            return true;
+        }
+        self.tell_committed();
+        self.ops.send(op).is_ok()
+    }
+
+    fn tell_committed(&mut self) {
+        if let Some(committed) = self.committed.take() {
+            // Where the writer is gone, whoever sends something else is told.
+            let _ = self.ops.send(Op::Committed(committed));
+        }
+    }
+}
+
+impl Drop for ToWriter {
+    fn drop(&mut self) {
+        self.tell_committed();
+    }
+}
+
 impl Queue {
     /// `false` where nobody is there any more.
-    fn send(&self, op: Op) -> bool {
+    fn send(&mut self, op: Op) -> bool {
         match self {
-            Self::Writer(writer) => writer.send(op).is_ok(),
+            Self::Writer(writer) => writer.send(op),
             #[cfg(feature = "test-util")]
             Self::Simulated(writer) => writer.send(op).is_ok(),
         }
     }
 }
 
-impl Drop for Shared {
+impl Drop for SharedLog {
     fn drop(&mut self) {
         self.queue.lock().take();
         if let Some(writer) = self.writer.lock().take() {
@@ -147,15 +180,15 @@ impl LogStore {
         let db = recovered.db.clone();
         let stall = Stall::default();
         let Opened { view, writer } = Opened::new(recovered, dir, &options, stall.clone())?;
-        let (queue, ops) = mpsc::channel();
+        let (ops, taken) = mpsc::channel();
         let writer = std::thread::Builder::new()
             .name("botmesh-log".to_owned())
-            .spawn(move || writer.run(&ops))
+            .spawn(move || writer.run(&taken))
             .map_err(OpenError::io(dir.root(), "starting the log's thread"))?;
-        let shared = Shared {
+        let shared = SharedLog {
             stall,
             view,
-            queue: Mutex::new(Some(Queue::Writer(queue))),
+            queue: Mutex::new(Some(Queue::Writer(ToWriter { ops, committed: None }))),
             writer: Mutex::new(Some(writer)),
             db: Some(db),
             options,
@@ -189,7 +222,7 @@ impl LogStore {
     /// Up to where entries were made durable since it was opened; 0 = none were.
     pub(crate) fn synced(&self) -> u64 {
         let syncs = self.shared.stall.0.lock();
-        if syncs.cuts > 0 { 0 } else { syncs.upto }
+        if syncs.truncations > 0 { 0 } else { syncs.upto }
     }
 
     /// Its last entry, and the bytes of all it ever took, as far as that is known since it was opened.
@@ -213,8 +246,8 @@ impl LogStore {
     fn submit<T>(&self, change: impl FnOnce(&mut View) -> io::Result<(Op, T)>) -> io::Result<T> {
         let mut view = self.shared.view.lock();
         let closed = || io::Error::new(io::ErrorKind::BrokenPipe, "the log is closed");
-        let queue = self.shared.queue.lock();
-        let queue = queue.as_ref().ok_or_else(closed)?;
+        let mut queue = self.shared.queue.lock();
+        let queue = queue.as_mut().ok_or_else(closed)?;
         let (op, value) = change(&mut view)?;
         queue.send(op).then_some(value).ok_or_else(closed)
     }
@@ -274,7 +307,7 @@ impl Opened {
         };
         let has_tail = recovered.marker.tail().is_some();
         let from = TailFrom { generation: replay.newest, half_bytes: half_bytes as u64 };
-        let mut keeper = Keeper::new(recovered, from);
+        let mut keeper = SledWriter::new(recovered, from);
         for (body, after) in replay.bodies {
             keeper.take(&body, &after, committed);
             end = after;
@@ -394,6 +427,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: Send,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
+        timeline::pass(Stage::Appended, entries.last().map(|entry| entry.log_id));
         self.submit(|view| {
             view.append(&entries)?;
             Ok((Op::Append(entries, callback), ()))
@@ -402,7 +436,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, keep: Option<LogId>) -> io::Result<()> {
         self.submit(|view| {
-            self.shared.stall.will_cut();
+            self.shared.stall.will_truncate();
             view.truncate(keep);
             Ok((Op::Truncate(keep), ()))
         })

@@ -11,11 +11,12 @@
 use std::fs::File;
 use std::path::Path;
 
-use super::chunk::{Base, Chunk, Fault, key};
+use super::chunk::{Base, Chunk, ChunkError, key};
 use super::replay::Replay;
 use super::{chunk, replay, tail};
 use crate::codec;
 use crate::codec::Kind;
+use crate::raft::storage::files;
 use crate::raft::storage::files::OpenError;
 use crate::raft::storage::marker::{Durable, Marker};
 use crate::raft::storage::sled_db::{open_sled, tried};
@@ -60,6 +61,9 @@ pub(crate) fn recover(root: &Path, cache_bytes: u64) -> Result<Recovered, OpenEr
             "log/ is missing or empty, though entries up to {} were acknowledged",
             marker.durable().last.map_or(0, |last| last.index)
         )));
+    }
+    if let Ok(file) = File::options().read(true).write(true).open(dir.join("db")) {
+        files::forget_cached(&file).map_err(OpenError::io(&dir, "syncing"))?;
     }
     let (db, sync) = open_sled(&dir, cache_bytes)?.map_err(quarantined)?;
     // It may finish a truncation, which writes.
@@ -139,15 +143,15 @@ fn read(db: &sled::Db, sync: &File, durable: &Durable) -> sled::Result<Result<Re
         };
         match chunk::assemble(first, &value, || records.next().transpose())? {
             Ok(chunk) => found!(walk.take(&chunk, durable)),
-            Err(Fault::Incomplete) if durable.last.is_none_or(|last| last.index < first) => {
+            Err(ChunkError::Incomplete) if durable.last.is_none_or(|last| last.index < first) => {
                 // The end of a batch that was cut off; nobody was told it was there.
                 tracing::info!(entry = first, "removing an entry that was never whole");
                 for part in db.range(key::chunk(first, 0).to_vec()..key::CHUNKS_END.to_vec()) {
                     db.remove(part?.0)?;
                 }
             }
-            Err(Fault::Incomplete) => return Ok(Err(format!("entry {first} is cut off"))),
-            Err(Fault::Damaged(why)) => return Ok(Err(why)),
+            Err(ChunkError::Incomplete) => return Ok(Err(format!("entry {first} is cut off"))),
+            Err(ChunkError::Damaged(why)) => return Ok(Err(why)),
         }
     }
     found!(walk.compare(durable, vote.as_ref()));

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use super::stall::Stall;
 use super::view::View;
 use super::writer::Op;
-use super::{LogOptions, LogStore, Shared};
+use super::{LogOptions, LogStore, SharedLog};
 use crate::raft::simulated::disk::{Change, Disk, Image};
 use crate::raft::storage::data_dir::DataDir;
 use crate::raft::types::Entry;
@@ -67,7 +67,7 @@ impl LogStore {
         let (queue, ops) = mpsc::unbounded_channel();
         // It ends with the queue, or with the runtime of the simulated process.
         tokio::spawn(write(ops, disk));
-        let shared = Shared {
+        let shared = SharedLog {
             stall: Stall::default(),
             view: Arc::new(Mutex::new(view)),
             queue: Mutex::new(Some(super::Queue::Simulated(queue))),

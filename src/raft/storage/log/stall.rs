@@ -24,7 +24,7 @@ pub(crate) struct Syncs {
     /// The last entry that was made durable since the log was opened.
     pub(crate) upto: u64,
     /// Truncations that are asked for and not begun: what was durable may be replaced by then.
-    pub(crate) cuts: u32,
+    pub(crate) truncations: u32,
 }
 
 impl Stall {
@@ -44,14 +44,14 @@ impl Stall {
     }
 
     /// A truncation is asked for.
-    pub(crate) fn will_cut(&self) {
-        self.0.lock().cuts += 1;
+    pub(crate) fn will_truncate(&self) {
+        self.0.lock().truncations += 1;
     }
 
     /// It begins: entries behind this one go.
-    pub(crate) fn cut(&self, keep: Option<LogId>) {
+    pub(crate) fn truncate(&self, keep: Option<LogId>) {
         let mut syncs = self.0.lock();
-        syncs.cuts -= 1;
+        syncs.truncations -= 1;
         syncs.upto = syncs.upto.min(keep.map_or(0, |keep| keep.index));
     }
 

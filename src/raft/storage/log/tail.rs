@@ -138,6 +138,8 @@ impl Tail {
         let file = File::options()
             .write(true)
             .open(&path)
+            // Read or written whole, it is cached in large folios, and each small write would walk all of one.
+            .and_then(|file| files::forget_cached(&file).map(|()| file))
             .map_err(OpenError::io(&path, "opening the log's tail"))?;
         let nonce = rand::random();
         let (sequence, at) = (0, half_bytes);
@@ -150,16 +152,16 @@ impl Tail {
 
     /// Encodes the next record of the current generation, or of the one after it.
     fn encode(&mut self, head: &Head, body: &[u8]) {
-        let sealed = {
-            let mut bytes = codec::begin(Kind::LogTail, 96 + body.len());
-            codec::encode_onto(head, &mut bytes);
-            bytes.extend_from_slice(body);
-            codec::finish(bytes)
-        };
-        self.buffer.clear();
-        self.buffer.extend_from_slice(&(sealed.len() as u32).to_le_bytes());
-        self.buffer.extend_from_slice(&sealed);
-        self.buffer.resize(padded(self.buffer.len()), 0);
+        let buffer = &mut self.buffer;
+        buffer.clear();
+        buffer.extend_from_slice(&[0; 4]);
+        codec::begin_onto(Kind::LogTail, buffer);
+        codec::encode_onto(head, buffer);
+        buffer.extend_from_slice(body);
+        codec::stamp(&mut buffer[4..]);
+        let sealed = (buffer.len() - 4) as u32;
+        buffer[..4].copy_from_slice(&sealed.to_le_bytes());
+        buffer.resize(padded(buffer.len()), 0);
     }
 
     /// Bytes a record of such a body may take at most.
@@ -261,7 +263,7 @@ fn read_synced(path: &Path) -> io::Result<Option<Vec<u8>>> {
     };
     // A process that was killed may have left in the system's cache what is not on the disk; it is
     // about to go into sled, and must not be there and not here.
-    file.sync_data()?;
+    files::forget_cached(&file)?;
     let len = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
     let mut bytes = vec![0; len];
     for (number, page) in bytes.chunks_mut(PAGE).enumerate() {

@@ -258,7 +258,11 @@ fn snapshots(root: &Path, done: &std::sync::mpsc::Receiver<()>) -> Vec<PathBuf> 
     let stamp = || ["log.tail", "log.marker", "log/db"].map(|name| fs::read(live.join(name)).ok());
     let mut kept = Vec::new();
     loop {
-        let is_last = done.try_recv().is_ok();
+        // What the disk is given here, the log waits behind: on a busy one there is no end to it.
+        let is_last = match kept.len() < COPIES_MAX {
+            true => done.try_recv().is_ok(),
+            false => done.recv().is_ok(),
+        };
         let to = root.join(format!("copy-{}", kept.len()));
         fs::create_dir(&to).unwrap();
         let before = stamp();
@@ -273,6 +277,9 @@ fn snapshots(root: &Path, done: &std::sync::mpsc::Receiver<()>) -> Vec<PathBuf> 
         }
     }
 }
+
+/// Copies made while something is under way.
+const COPIES_MAX: usize = 64;
 
 #[tokio::test]
 async fn m4_what_sled_does_alone_may_be_cut_off_anywhere() {

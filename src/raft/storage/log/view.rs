@@ -41,7 +41,7 @@ pub(crate) struct View {
 
 /// What a read found in the view, and what it has to look up in sled.
 #[derive(Debug)]
-pub(crate) struct Read {
+pub(crate) struct ViewRead {
     /// Entries before those in `entries`.
     pub(crate) in_sled: Range<u64>,
     pub(crate) entries: Vec<Entry>,
@@ -197,10 +197,10 @@ impl View {
     }
 
     /// Reads `[start, end)`, as far as there is any.
-    pub(crate) fn read(&self, start: u64, end: u64, bytes_max: usize) -> Read {
+    pub(crate) fn read(&self, start: u64, end: u64, bytes_max: usize) -> ViewRead {
         let start = start.max(self.first);
         let end = end.min(next_of(self.last));
-        let mut read = Read { in_sled: 0..0, entries: Vec::new(), epoch: self.epoch };
+        let mut read = ViewRead { in_sled: 0..0, entries: Vec::new(), epoch: self.epoch };
         if start >= end {
             return read;
         }
@@ -222,7 +222,7 @@ impl View {
     }
 
     /// Whether nothing was truncated or purged since.
-    pub(crate) fn is_current(&self, read: &Read) -> bool {
+    pub(crate) fn is_current(&self, read: &ViewRead) -> bool {
         self.epoch == read.epoch
     }
 }

@@ -1,9 +1,9 @@
 //! The thread that acknowledges.
 //!
 //! It takes everything that is queued, writes it to the tail as one record, syncs, and only then
-//! calls back, in order; behind that it hands the same to the [`Keeper`](super::keeper::Keeper). It
-//! waits for that one only where the tail's other half is not free yet, and for what cannot go
-//! through the tail. What follows an error is unknown, so every error ends the process.
+//! calls back, in order; behind that it hands the same to the [`SledWriter`](super::keeper::SledWriter), many
+//! records at a time. It waits for that one only where the tail's other half is not free yet, and for what
+//! cannot go through the tail. What follows an error is unknown, so every error ends the process.
 
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread::JoinHandle;
@@ -15,15 +15,21 @@ use super::chunk;
 use super::keeper::{Work, or_die};
 use super::stall::Stall;
 use super::tail::{Begin, Tail};
+use crate::codec;
 use crate::raft::storage::data_dir::DataDir;
 use crate::raft::storage::files::fatal;
 use crate::raft::storage::marker::Durable;
+use crate::raft::timeline::{self, Stage};
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Requests that one sync may serve.
 const DRAIN_OPS_MAX: usize = 4096;
 /// Bytes of entries that one sync may serve.
 const DRAIN_BYTES_MAX: usize = 512 << 10;
+
+/// Bytes of entries for which the keeper is woken: nobody waits for it, and each time costs two threads a
+/// change of the processor.
+const HANDED_BYTES: usize = 32 << 10;
 
 /// A request to the writer.
 pub(crate) enum Op {
@@ -43,6 +49,13 @@ pub(crate) enum Op {
 enum Waiting {
     Append(IOFlushed<TypeConfig>),
     Vote(oneshot::Sender<()>),
+}
+
+/// What [`Work::Entries`] will hold.
+struct Behind {
+    body: Vec<u8>,
+    after: Durable,
+    committed: Option<LogId>,
 }
 
 /// The keeper's end of the line.
@@ -69,6 +82,8 @@ pub(crate) struct Writer {
     body: Vec<u8>,
     count: u32,
     waiting: Vec<Waiting>,
+    /// Acknowledged, and not handed to the keeper yet.
+    behind: Option<Behind>,
     /// Something was taken that has to be durable.
     unsynced: bool,
     stall: Stall,
@@ -95,6 +110,7 @@ impl Writer {
             body: Vec::new(),
             count: 0,
             waiting: Vec::new(),
+            behind: None,
             unsynced: false,
             stall,
             _dir: dir,
@@ -150,7 +166,7 @@ impl Writer {
             Op::Committed(committed) => self.committed = committed,
             Op::Truncate(keep) => {
                 self.commit();
-                self.stall.cut(keep);
+                self.stall.truncate(keep);
                 let next = [keep, self.base].iter().flatten().map(|id| id.index + 1).max();
                 if self.after.last.is_some_and(|last| last.index >= next.unwrap_or(0)) {
                     self.directly(Work::Truncate(keep));
@@ -163,12 +179,15 @@ impl Writer {
     }
 
     fn push(&mut self, entry: &Entry) {
-        let encoded = chunk::encode(entry);
-        self.body.extend_from_slice(&(encoded.len() as u32).to_le_bytes());
-        self.body.extend_from_slice(&encoded);
+        // Behind its length, which is known only then.
+        let at = self.body.len() + 4;
+        self.body.extend_from_slice(&[0; 4]);
+        codec::encode_onto(entry, &mut self.body);
+        let length = (self.body.len() - at) as u32;
+        self.body[at - 4..at].copy_from_slice(&length.to_le_bytes());
         self.count += 1;
         self.after.last = Some(entry.log_id);
-        self.after.hash = chunk::chain(self.after.hash, &encoded);
+        self.after.hash = chunk::chain(self.after.hash, &self.body[at..]);
     }
 
     fn purge(&mut self, upto: LogId) {
@@ -199,11 +218,12 @@ impl Writer {
             if let Some(generation) = fold {
                 self.send(Work::Fold(generation));
             }
-            self.send(Work::Entries { body, after, committed });
+            self.hand_over(Behind { body, after, committed });
         } else {
             self.directly(Work::Entries { body, after, committed });
         }
         self.stall.end(self.after.last);
+        timeline::pass(Stage::Synced, self.after.last);
         for waiting in self.waiting.drain(..) {
             match waiting {
                 Waiting::Append(callback) => callback.io_completed(Ok(())),
@@ -213,7 +233,35 @@ impl Writer {
         }
     }
 
-    fn send(&self, work: Work) {
+    /// Gives the keeper what was acknowledged, once it is worth it.
+    fn hand_over(&mut self, more: Behind) {
+        let behind = match self.behind.take() {
+            Some(mut behind) => {
+                behind.body.extend_from_slice(&more.body);
+                Behind { body: behind.body, ..more }
+            }
+            None => more,
+        };
+        let is_enough = behind.body.len() >= HANDED_BYTES;
+        self.behind = Some(behind);
+        if is_enough {
+            self.hand_over_all();
+        }
+    }
+
+    fn hand_over_all(&mut self) {
+        if let Some(Behind { body, after, committed }) = self.behind.take() {
+            self.tell(Work::Entries { body, after, committed });
+        }
+    }
+
+    /// Tells the keeper what to do after what it was handed.
+    fn send(&mut self, work: Work) {
+        self.hand_over_all();
+        self.tell(work);
+    }
+
+    fn tell(&self, work: Work) {
         if self.keeper.work.send(work).is_err() {
             fatal("the log's second thread is gone", &"see above");
         }
@@ -249,7 +297,7 @@ impl Writer {
         self.send(Work::Fold(generation));
     }
 
-    fn synced(&self) -> Durable {
+    fn synced(&mut self) -> Durable {
         let (done, synced) = channel();
         self.send(Work::Sync(done));
         match synced.recv() {

@@ -71,7 +71,7 @@ impl Waits {
     }
 
     /// Whether the next batch may be written; waits until it may. One that is not is made up for from
-    /// memory and log: nobody waits for a cut while the store closes.
+    /// memory and log: nobody waits for a save point while the store closes.
     fn for_batch(&self) -> Result<(), Failed> {
         match self.patience {
             Patience::Waits => self.for_room(),
@@ -89,12 +89,28 @@ impl Waits {
 
     /// Does what writes a file, again once there is room where the disk was full: to openraft such an
     /// error would be the end.
-    pub(crate) fn write<T>(&self, mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    pub(crate) fn write<T>(&self, work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        self.write_large(|| 0, work)
+    }
+
+    /// The same for a file of about so many bytes, which is not begun before there is room for them: one
+    /// that is too large would fill the disk again and again.
+    pub(crate) fn write_large<T>(
+        &self,
+        bytes: impl Fn() -> u64,
+        mut work: impl FnMut() -> io::Result<T>,
+    ) -> io::Result<T> {
+        let mut said = false;
         loop {
             self.for_room();
-            match work() {
+            let bears = self.disk.as_ref().is_none_or(|disk| disk.bears("a snapshot", bytes()));
+            let done = if bears { work() } else { Err(io::ErrorKind::StorageFull.into()) };
+            match done {
                 Err(error) if is_full(&error) && !self.are_over() => {
-                    tracing::warn!(%error, "the disk is full: a snapshot waits for room");
+                    if bears && !said {
+                        tracing::warn!(%error, "the disk is full: a snapshot waits for room");
+                        said = true;
+                    }
                     std::thread::sleep(FULL_AGAIN);
                 }
                 done => return done,
@@ -178,6 +194,8 @@ impl Batching {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
 
     #[test]
@@ -195,5 +213,26 @@ mod tests {
         waits.closing.store(true, Ordering::Relaxed);
         let told = waits.write(|| Err::<(), _>(full())).unwrap_err();
         assert_eq!(told.kind(), io::ErrorKind::StorageFull);
+    }
+
+    #[test]
+    fn m4_what_is_too_large_for_the_disk_is_not_begun() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Arc::new(DiskSpace::new(dir.path(), 1 << 20));
+        let waits = Waits::new(Some(disk), Arc::default());
+        let (asked, begun) = (Cell::new(0), Cell::new(0));
+        let write = |needed: [u64; 2]| {
+            let bytes = || needed[usize::from(asked.replace(asked.get() + 1) > 0)];
+            waits.write_large(bytes, || {
+                begun.set(begun.get() + 1);
+                Ok(())
+            })
+        };
+        // No disk has as much as it wants at first.
+        write([1 << 60, 1]).unwrap();
+        assert_eq!((asked.get(), begun.get()), (2, 1));
+        waits.closing.store(true, Ordering::Relaxed);
+        let told = write([1 << 60; 2]).unwrap_err();
+        assert_eq!((told.kind(), begun.get()), (io::ErrorKind::StorageFull, 1));
     }
 }

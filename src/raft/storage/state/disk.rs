@@ -1,13 +1,13 @@
-//! The machine's records on disk, as of the last cut.
+//! The machine's records on disk, as of the last save point.
 //!
 //! The authority is the machine in memory; this is what a restart begins from, so that it need not
-//! replay the whole log. A *cut* brings the changed records up to one log index, all or none:
+//! replay the whole log. A *save point* brings the changed records up to one log index, all or none:
 //!
 //! ```text
-//!   small   one batch: records and "cut = index"
-//!   large   stage in batches → sync → "committed = index" → sync → move → "cut = index" → clear
+//!   small   one batch: records and "saved = index"
+//!   large   stage in batches → sync → "committed = index" → sync → move → "saved = index" → clear
 //!   whole   write all records as a new generation beside the old one → sync → switch → remove the
-//!           old one            (the first cut, and after a snapshot was installed)
+//!           old one            (the first save point, and after a snapshot was installed)
 //! ```
 //!
 //! Opening finishes what had been committed and forgets what had not. Keys:
@@ -15,7 +15,7 @@
 //! ```text
 //!   d · generation u32 · length u16 · key · part u16      a record, or a part of a large one
 //!   p · number u32                                        staged changes, packed ([`super::staged`])
-//!   m · name                                              the cut, the committed cut
+//!   m · name                                              the save point, the committed save point
 //! ```
 
 #[cfg(test)]
@@ -29,10 +29,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
 
-use super::anew;
 use super::batching::{BYTES_MAX, Batching, INSERTS_MAX, REMOVALS_MAX, Waits};
 use super::failed::{Change, Failed, sled, sync};
 use super::records::Records;
+use super::rewrite;
 use super::staged::{BLOCKS, Form, Packing, SINGLES, staged};
 use crate::codec::Kind;
 use crate::machine::{LoadError, Machine};
@@ -45,7 +45,7 @@ use crate::{codec, machine};
 /// enough to be written into its log (see [`crate::raft::storage::log`]).
 const PART_BYTES: usize = 24 << 10;
 
-pub(crate) const CUT: &[u8] = b"mcut";
+pub(crate) const SAVE_POINT: &[u8] = b"mcut";
 /// What is staged counts: in blocks ([`Kind::StateCutPacked`]), or each record by itself, as earlier
 /// programs staged it ([`Kind::StateCut`]). One name for both, so that only one form ever counts, and
 /// an earlier program that finds blocks here takes nothing for whole that is not.
@@ -53,20 +53,20 @@ const COMMITTED: &[u8] = b"mcommitted";
 
 /// Up to where the records are, and how the group looked there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CutAt {
+pub(crate) struct SavedAt {
     pub(crate) last_applied: Option<LogId>,
     pub(crate) membership: StoredMembership,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct StoredCut {
+pub(crate) struct StoredSavePoint {
     generation: u32,
-    at: CutAt,
+    at: SavedAt,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct PackedCut {
-    cut: StoredCut,
+pub(crate) struct PackedSavePoint {
+    save_point: StoredSavePoint,
     /// How many it takes.
     blocks: u32,
 }
@@ -78,12 +78,12 @@ pub(crate) struct Disk {
     /// A second handle of sled's file: its flush does not reach the disk's own cache.
     sync: Arc<File>,
     pub(crate) waits: Waits,
-    known: Known,
+    known: RecordStats,
 }
 
 /// What is known of the records without a look at them.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct RecordStats {
     generation: u32,
     /// Keys of records that have more than one part, and how many.
     large: HashMap<Vec<u8>, u16>,
@@ -96,8 +96,8 @@ pub(crate) struct Known {
 /// What an opening found.
 pub(crate) struct Opened {
     pub(crate) disk: Disk,
-    /// The machine as of the cut; `None` before the first one.
-    pub(crate) state: Option<(CutAt, Machine)>,
+    /// The machine as of the save point; `None` before the first one.
+    pub(crate) state: Option<(SavedAt, Machine)>,
 }
 
 /// Why the records were not taken.
@@ -120,7 +120,8 @@ impl Disk {
     ) -> Result<Result<Opened, Failed>, OpenError> {
         let state = root.join("state");
         let open = || {
-            anew::settle(root).map_err(OpenError::io(&state, "finding what was written last"))?;
+            rewrite::finish(root)
+                .map_err(OpenError::io(&state, "finding what was written last"))?;
             open_sled(&state, cache_bytes)
         };
         let (db, sync) = match open() {
@@ -129,7 +130,7 @@ impl Disk {
             Err(why) if why.is_full() => return Ok(Err(Failed::NoRoom)),
             Err(why) => return Err(why),
         };
-        match Self::of(db, sync, Known::default(), &waits.opening()).recover() {
+        match Self::of(db, sync, RecordStats::default(), &waits.opening()).recover() {
             Ok(mut opened) => {
                 opened.disk.waits = waits.clone();
                 Ok(Ok(opened))
@@ -140,12 +141,12 @@ impl Disk {
     }
 
     /// A database that is open.
-    pub(crate) fn of(db: sled::Db, sync: File, known: Known, waits: &Waits) -> Self {
+    pub(crate) fn of(db: sled::Db, sync: File, known: RecordStats, waits: &Waits) -> Self {
         Self { db, sync: Arc::new(sync), waits: waits.clone(), known }
     }
 
     /// Lets the database go.
-    pub(crate) fn close(self) -> Known {
+    pub(crate) fn close(self) -> RecordStats {
         self.known
     }
 
@@ -165,35 +166,35 @@ impl Disk {
     }
 
     fn recover(mut self) -> Result<Opened, Fault> {
-        let cut: Option<StoredCut> = self.meta(CUT)?;
-        self.known.generation = cut.as_ref().map_or(0, |cut| cut.generation);
-        let cut = match self.committed()? {
+        let save_point: Option<StoredSavePoint> = self.meta(SAVE_POINT)?;
+        self.known.generation = save_point.as_ref().map_or(0, |save_point| save_point.generation);
+        let save_point = match self.committed()? {
             Some((committed, form)) => {
                 if committed.generation != self.known.generation {
-                    return Err(Failed::broken("a committed cut is of other records").into());
+                    return Err(Failed::broken("a committed save point is of other records").into());
                 }
                 self.move_staged(&committed, form)?;
                 Some(committed)
             }
-            None => cut,
+            None => save_point,
         };
         self.clear_staged()?;
-        // Another generation: a whole cut that was not switched to, or the one before it.
+        // Another generation: a whole save point that was not switched to, or the one before it.
         let own = [&b"d"[..], &self.known.generation.to_be_bytes()].concat();
         let next = [&b"d"[..], &(self.known.generation + 1).to_be_bytes()].concat();
         self.tidy(b"d", &own)?;
-        // What stayed of these would be among the records of the next whole cut.
+        // What stayed of these would be among the records of the next whole save point.
         self.clear(&next, b"e")?;
-        let Some(cut) = cut else {
+        let Some(save_point) = save_point else {
             self.clear(b"d", b"e")?;
             return Ok(Opened { disk: self, state: None });
         };
         let machine = self.load(own, next)?;
-        Ok(Opened { disk: self, state: Some((cut.at, machine)) })
+        Ok(Opened { disk: self, state: Some((save_point.at, machine)) })
     }
 
     fn load(&mut self, from: Vec<u8>, to: Vec<u8>) -> Result<Machine, Fault> {
-        let Known { large, live, .. } = &mut self.known;
+        let RecordStats { large, live, .. } = &mut self.known;
         let stored = self.db.range(from..to);
         let mut records = Records { stored, large, bytes: live, fault: None };
         // sled may panic where a page is damaged, so the whole walk is guarded.
@@ -223,29 +224,31 @@ impl Disk {
         }
     }
 
-    fn meta(&self, name: &[u8]) -> Result<Option<StoredCut>, Failed> {
+    fn meta(&self, name: &[u8]) -> Result<Option<StoredSavePoint>, Failed> {
         let Some(bytes) = sled(|| self.db.get(name))? else { return Ok(None) };
         codec::open(Kind::StateCut, &bytes).map(Some).map_err(Failed::broken)
     }
 
-    /// A cut that counts and is not in its place yet, and how it is staged.
-    fn committed(&self) -> Result<Option<(StoredCut, Form)>, Failed> {
+    /// A save point that counts and is not in its place yet, and how it is staged.
+    fn committed(&self) -> Result<Option<(StoredSavePoint, Form)>, Failed> {
         let Some(bytes) = sled(|| self.db.get(COMMITTED))? else { return Ok(None) };
-        let packed = codec::open::<PackedCut>(Kind::StateCutPacked, &bytes);
+        let packed = codec::open::<PackedSavePoint>(Kind::StateCutPacked, &bytes);
         let found = match packed {
-            Ok(PackedCut { cut, blocks }) => Ok((cut, Form::Blocks(blocks))),
-            Err(_) => codec::open(Kind::StateCut, &bytes).map(|cut| (cut, Form::Singles)),
+            Ok(PackedSavePoint { save_point, blocks }) => Ok((save_point, Form::Blocks(blocks))),
+            Err(_) => {
+                codec::open(Kind::StateCut, &bytes).map(|save_point| (save_point, Form::Singles))
+            }
         };
         found.map(Some).map_err(Failed::broken)
     }
 
-    /// Brings the records up to a cut. All or none of it survives a crash.
+    /// Brings the records up to a save point. All or none of it survives a crash.
     pub(crate) fn save(
         &mut self,
         changes: impl Iterator<Item = Change>,
-        at: CutAt,
+        at: SavedAt,
     ) -> Result<(), Failed> {
-        let cut = StoredCut { generation: self.known.generation, at };
+        let save_point = StoredSavePoint { generation: self.known.generation, at };
         let mut changes = changes.peekable();
         let (mut few, mut removals, mut bytes) = (Vec::new(), 0, 0);
         while few.len() < INSERTS_MAX && removals < REMOVALS_MAX && bytes < BYTES_MAX {
@@ -266,15 +269,15 @@ impl Disk {
                     None => batch.remove(key),
                 }
             }
-            batch.insert(CUT, codec::seal(Kind::StateCut, &cut));
+            batch.insert(SAVE_POINT, codec::seal(Kind::StateCut, &save_point));
             sled(|| self.db.apply_batch(batch))?;
             return self.flush();
         }
         let blocks = self.stage(few, changes)?;
-        let packed = PackedCut { cut, blocks };
+        let packed = PackedSavePoint { save_point, blocks };
         sled(|| self.db.insert(COMMITTED, codec::seal(Kind::StateCutPacked, &packed)))?;
         self.flush()?;
-        self.move_staged(&packed.cut, Form::Blocks(blocks))?;
+        self.move_staged(&packed.save_point, Form::Blocks(blocks))?;
         self.clear_staged()
     }
 
@@ -305,19 +308,20 @@ impl Disk {
         Ok(packing.blocks())
     }
 
-    /// A large cut that stops before it is moved.
+    /// A large save point that stops before it is moved.
     #[cfg(test)]
     pub(crate) fn stage_for_test(
         &mut self,
         changes: impl Iterator<Item = Change>,
-        at: CutAt,
+        at: SavedAt,
         committed: bool,
     ) {
         let blocks = self.stage(Vec::new(), changes).unwrap();
         if committed {
-            let cut = StoredCut { generation: self.known.generation, at };
-            let cut = codec::seal(Kind::StateCutPacked, &PackedCut { cut, blocks });
-            self.db.insert(COMMITTED, cut).unwrap();
+            let save_point = StoredSavePoint { generation: self.known.generation, at };
+            let save_point =
+                codec::seal(Kind::StateCutPacked, &PackedSavePoint { save_point, blocks });
+            self.db.insert(COMMITTED, save_point).unwrap();
         }
         self.flush().unwrap();
     }
@@ -327,7 +331,7 @@ impl Disk {
     pub(crate) fn stage_singly_for_test(
         &mut self,
         changes: impl Iterator<Item = Change>,
-        at: CutAt,
+        at: SavedAt,
         committed: bool,
     ) {
         for (key, value) in changes {
@@ -339,8 +343,8 @@ impl Disk {
             }
         }
         if committed {
-            let cut = StoredCut { generation: self.known.generation, at };
-            self.db.insert(COMMITTED, codec::seal(Kind::StateCut, &cut)).unwrap();
+            let save_point = StoredSavePoint { generation: self.known.generation, at };
+            self.db.insert(COMMITTED, codec::seal(Kind::StateCut, &save_point)).unwrap();
         }
         self.flush().unwrap();
     }
@@ -365,12 +369,12 @@ impl Disk {
         };
     }
 
-    /// Moves what is staged and states the cut. Done twice, it is the same.
-    fn move_staged(&mut self, cut: &StoredCut, form: Form) -> Result<(), Failed> {
+    /// Moves what is staged and states the save point. Done twice, it is the same.
+    fn move_staged(&mut self, save_point: &StoredSavePoint, form: Form) -> Result<(), Failed> {
         let mut batch = Batching::new(&self.db, &self.sync, &self.waits);
         for change in staged(&self.db, form) {
             let (suffix, value) = change?;
-            let key = self.data_key(cut.generation, &suffix);
+            let key = self.data_key(save_point.generation, &suffix);
             match value {
                 Some(value) => batch.insert(key, value)?,
                 None => batch.remove(key)?,
@@ -380,7 +384,7 @@ impl Disk {
         // Synced before the statement goes that it is still to be done.
         self.flush()?;
         let mut done = sled::Batch::default();
-        done.insert(CUT, codec::seal(Kind::StateCut, cut));
+        done.insert(SAVE_POINT, codec::seal(Kind::StateCut, save_point));
         done.remove(COMMITTED);
         sled(|| self.db.apply_batch(done))?;
         self.flush()
@@ -394,7 +398,7 @@ impl Disk {
     pub(crate) fn save_whole(
         &mut self,
         records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
-        at: CutAt,
+        at: SavedAt,
     ) -> Result<(), Failed> {
         let generation = self.known.generation + 1;
         self.known.large.clear();
@@ -411,8 +415,8 @@ impl Disk {
         }
         batch.apply()?;
         self.flush()?;
-        let cut = StoredCut { generation, at };
-        sled(|| self.db.insert(CUT, codec::seal(Kind::StateCut, &cut)))?;
+        let save_point = StoredSavePoint { generation, at };
+        sled(|| self.db.insert(SAVE_POINT, codec::seal(Kind::StateCut, &save_point)))?;
         self.flush()?;
         self.known.generation = generation;
         self.known.live = live;

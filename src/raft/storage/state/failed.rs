@@ -37,6 +37,7 @@ impl From<OpenError> for Failed {
 pub(crate) fn sled<T>(work: impl FnOnce() -> sled::Result<T>) -> Result<T, Failed> {
     tried(work).map_err(|trouble| match trouble {
         Trouble::Full(_) => Failed::NoRoom,
+        Trouble::System(error) => Failed::broken(error),
         Trouble::Other(why) => Failed::Broken(why),
     })
 }

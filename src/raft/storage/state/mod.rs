@@ -2,26 +2,25 @@
 //!
 //! Problem: the machine must answer tens of thousands of commands a second, and be there again
 //! after a crash. Idea: it lives in memory and is the authority; the log on disk is the truth it
-//! can be rebuilt from; and a *cut* of it on disk, written now and then by another thread, and the
+//! can be rebuilt from; and a *save point* of it on disk, written now and then by another thread, and the
 //! snapshot file, shorten the rebuilding.
 //!
 //! ```text
 //!   committed entries ──► apply: lock · machine · unlock ──► hook: answers, effects
 //!                            │ sometimes                ╲──► applied (watch)
 //!                            ▼
-//!                  cut → state/      freeze → snapshots/ and the hashes of state marks
+//!                  save → state/      freeze → snapshots/ and the hashes of state marks
 //! ```
 //!
 //! Invariants:
 //! - While applying, nothing is read from or written to the disk.
-//! - A cut, a snapshot and a mark are of the state between two entries.
-//! - A restart begins from the newer of cut and snapshot; openraft purges the log only up to a
+//! - A save point, a snapshot and a mark are of the state between two entries.
+//! - A restart begins from the newer of save point and snapshot; openraft purges the log only up to a
 //!   snapshot, which is synced before it is announced, so the log reaches back far enough. Where it
 //!   does not, the node is quarantined.
 //! - The hook hears of every entry this node applies once, in log order, before the next one is
 //!   applied.
 
-pub(crate) mod anew;
 pub(crate) mod batching;
 pub(crate) mod disk;
 pub(crate) mod failed;
@@ -29,6 +28,7 @@ pub(crate) mod mark;
 pub(crate) mod opening;
 pub(crate) mod records;
 pub(crate) mod replica;
+pub(crate) mod rewrite;
 pub(crate) mod saver;
 pub(crate) mod staged;
 #[cfg(test)]
@@ -55,15 +55,16 @@ use super::snapshot::{Snapshot, Snapshots};
 use crate::codec::Kind;
 use crate::machine::{Batch, Effect, Frozen, LEVEL, Machine};
 use crate::raft::proposals::applied::ApplyHook;
+use crate::raft::timeline::{self, Stage};
 use crate::raft::types::{
     Applied, LogId, Proposal, SnapshotFile, SnapshotMeta, StoredMembership, TypeConfig,
 };
-use crate::{codec, outside, watch};
-use anew::Anew;
+use crate::{codec, env, watch};
 use batching::Waits;
 use mark::StateMark;
-use opening::Found;
+use opening::OpenedRecords;
 use replica::Replica;
+use rewrite::Rewrite;
 use saver::{Ask, Saver, Scrubs};
 
 #[cfg(test)]
@@ -77,9 +78,9 @@ pub(crate) const MARKS_MAX: usize = 8;
 /// Settings of a state store.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StateOptions {
-    /// Time between two cuts.
+    /// Time between two save points.
     pub(crate) cut_every: Duration,
-    /// Bytes of log between two cuts, where that comes first.
+    /// Bytes of log between two save points, where that comes first.
     pub(crate) cut_bytes: u64,
     /// Time between two readings of all that is on disk.
     pub(crate) scrub_every: Duration,
@@ -87,10 +88,10 @@ pub(crate) struct StateOptions {
     pub(crate) cache_bytes: u64,
     /// The level of commands that are understood.
     pub(crate) level: u32,
-    /// Below so many bytes the file of the cuts is never written anew for being too large.
-    pub(crate) anew_above: u64,
-    /// Whether there are cuts at all; without, a restart begins from the last snapshot.
-    pub(crate) cuts: bool,
+    /// Below so many bytes the file of the save points is never written anew for being too large.
+    pub(crate) rewrite_above: u64,
+    /// Whether there are save points at all; without, a restart begins from the last snapshot.
+    pub(crate) saves: bool,
 }
 
 impl Default for StateOptions {
@@ -101,8 +102,8 @@ impl Default for StateOptions {
             scrub_every: Duration::from_secs(60 * 60),
             cache_bytes: 8 << 20,
             level: LEVEL,
-            anew_above: 64 << 20,
-            cuts: true,
+            rewrite_above: 64 << 20,
+            saves: true,
         }
     }
 }
@@ -131,7 +132,7 @@ pub(crate) struct StateStore {
 
 #[derive(Debug)]
 struct Shared {
-    /// Read by everybody, written by apply (one entry at a time), by cuts (for an instant) and by
+    /// Read by everybody, written by apply (one entry at a time), by save points (for an instant) and by
     /// the installation of a snapshot.
     replica: Arc<RwLock<Replica>>,
     applied: watch::Sender<Option<LogId>>,
@@ -179,9 +180,9 @@ impl StateStore {
         let snapshots = Snapshots::open(root)?;
         let scrubs = Arc::new(Scrubs::default());
         let waits = Waits::new(disk, scrubs.stop.clone());
-        let Found { disk, state, passed_over } = match options.cuts {
+        let OpenedRecords { disk, state, passed_over } = match options.saves {
             true => opening::find(dir, options.cache_bytes, &waits)?,
-            false => Found::default(),
+            false => OpenedRecords::default(),
         };
         let flushed = state.as_ref().and_then(|(at, _)| at.last_applied);
         let replica = opening::begin(root, state, passed_over, &snapshots, log.last_purged())?;
@@ -192,12 +193,12 @@ impl StateStore {
         let replica = Arc::new(RwLock::new(replica));
         let flushed = Arc::new(Mutex::new(flushed));
         let (asks, asked) = mpsc::channel();
-        let anew = Anew::new(root, options.cache_bytes, options.anew_above);
-        let saver = options.cuts.then(|| {
+        let rewrite = Rewrite::new(root, options.cache_bytes, options.rewrite_above);
+        let saver = options.saves.then(|| {
             let saver = Saver {
                 replica: replica.clone(),
                 disk,
-                anew,
+                rewrite,
                 waits: waits.clone(),
                 flushed: flushed.clone(),
                 every: options.cut_every,
@@ -275,21 +276,21 @@ impl StateStore {
 
     /// Up to where the state on disk has come.
     #[cfg(test)]
-    pub(crate) fn flushed_cut(&self) -> Option<LogId> {
+    pub(crate) fn saved_log_id(&self) -> Option<LogId> {
         *self.shared.flushed.lock()
     }
 
-    /// Cuts now, and returns when the cut is durable.
+    /// Save points now, and returns when the save point is durable.
     #[cfg(test)]
-    pub(crate) async fn cut(&self) {
-        let (done, cut) = oneshot::channel();
+    pub(crate) async fn save(&self) {
+        let (done, saved) = oneshot::channel();
         self.ask(Ask(Some(done)));
-        // A closed store cuts no more.
-        let _ = cut.await;
+        // A closed store save points no more.
+        let _ = saved.await;
     }
 
-    /// Closes, without a last cut: writing it would take longer than applying again what came since
-    /// the one before, and a node that is stopped and one that is killed begin alike. A cut that is
+    /// Closes, without a last save point: writing it would take longer than applying again what came since
+    /// the one before, and a node that is stopped and one that is killed begin alike. A save point that is
     /// under way is given up.
     pub(crate) async fn close(&self) {
         self.shared.scrubs.stop.store(true, Ordering::Relaxed);
@@ -329,6 +330,7 @@ impl StateStore {
         if let Some(frozen) = marked {
             self.mark(log_id.index, frozen);
         }
+        timeline::pass(Stage::Applied, Some(log_id));
         self.shared.hook.applied(log_id.index, &batch, reply, effects);
         Ok(())
     }
@@ -374,7 +376,7 @@ impl StateStore {
         self.shared.halted.subscribe()
     }
 
-    /// Counts what was applied, and asks for a cut when it is enough.
+    /// Counts what was applied, and asks for a save point when it is enough.
     fn count(&self, replica: &mut Replica, bytes: usize) {
         let before = replica.bytes_since_cut;
         replica.bytes_since_cut = before.saturating_add(bytes as u64 + 64);
@@ -387,7 +389,7 @@ impl StateStore {
     fn mark(&self, index: u64, frozen: Frozen) {
         let marks = self.shared.marks.clone();
         // It only writes into memory it shares.
-        outside::aside(move || {
+        env::aside(move || {
             let mark = StateMark { index, hash: frozen.hash() };
             let mut marks = marks.lock();
             let at = marks.partition_point(|known| known.index < index);
@@ -398,7 +400,7 @@ impl StateStore {
         });
     }
 
-    fn snapshot_meta(&self) -> (SnapshotMeta, Frozen) {
+    pub(crate) fn snapshot_meta(&self) -> (SnapshotMeta, Frozen) {
         let replica = self.shared.replica.read();
         let meta = SnapshotMeta {
             last_log_id: replica.last_applied,
@@ -459,7 +461,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         let (snapshots, waits) = (self.shared.snapshots.clone(), self.shared.waits.clone());
         let installing = meta.clone();
         let install = move || waits.write(|| snapshots.install(&installing, &snapshot));
-        let machine = outside::off_thread(install).await.map_err(io::Error::other)?;
+        let machine = env::off_thread(install).await.map_err(io::Error::other)?;
         let machine = machine.map_err(|error| match snapshot::is_newer(&error) {
             true => self.halt(format!(
                 "the leader's snapshot is not understood: {error}. Install the newer version that \
@@ -477,7 +479,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
             std::mem::replace(&mut replica.machine, machine)
         };
         // Freeing a large state takes a while, and nobody should wait for it.
-        outside::aside(move || drop(before));
+        env::aside(move || drop(before));
         self.tell_ending(ending);
         self.shared.applied.send_replace(meta.last_log_id);
         self.shared.hook.installed(&self.shared.replica.read().machine);
@@ -505,8 +507,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (snapshots, waits) = (self.snapshots.clone(), self.waits.clone());
         let (meta, state) = (self.meta.clone(), self.state.clone());
-        outside::off_thread(move || waits.write(|| snapshots.build(&meta, &state)))
-            .await
-            .map_err(io::Error::other)?
+        let build = move || {
+            waits.write_large(|| snapshots.bytes_to_build(&meta), || snapshots.build(&meta, &state))
+        };
+        env::off_thread(build).await.map_err(io::Error::other)?
     }
 }

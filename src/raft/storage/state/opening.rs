@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 
 use super::batching::Waits;
-use super::disk::{CutAt, Disk, Opened};
+use super::disk::{Disk, Opened, SavedAt};
 use super::failed::Failed;
 use super::replica::Replica;
 use crate::machine::Machine;
@@ -20,23 +20,27 @@ use crate::raft::types::LogId;
 
 /// The records on disk, as they were found.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct OpenedRecords {
     /// `None` where they could not be opened.
     pub(crate) disk: Option<Disk>,
-    /// The machine as of the cut.
-    pub(crate) state: Option<(CutAt, Machine)>,
+    /// The machine as of the save point.
+    pub(crate) state: Option<(SavedAt, Machine)>,
     /// They are there, and there is no room to open them.
     pub(crate) passed_over: bool,
 }
 
-impl From<Opened> for Found {
+impl From<Opened> for OpenedRecords {
     fn from(Opened { disk, state }: Opened) -> Self {
         Self { disk: Some(disk), state, passed_over: false }
     }
 }
 
 /// Opens the records on disk. Damaged ones are set aside.
-pub(crate) fn find(dir: &DataDir, cache_bytes: u64, waits: &Waits) -> Result<Found, OpenError> {
+pub(crate) fn find(
+    dir: &DataDir,
+    cache_bytes: u64,
+    waits: &Waits,
+) -> Result<OpenedRecords, OpenError> {
     let root = dir.root();
     let why = match Disk::open(root, cache_bytes, waits)? {
         Ok(opened) => return Ok(opened.into()),
@@ -45,14 +49,14 @@ pub(crate) fn find(dir: &DataDir, cache_bytes: u64, waits: &Waits) -> Result<Fou
     // On a disk that is nearly full sled has many words for it, and all of them may be wrong.
     if matches!(why, Failed::NoRoom) || waits.is_short() {
         tracing::warn!(%why, "no room to open the state: it begins from snapshot and log");
-        return Ok(Found { passed_over: true, ..Found::default() });
+        return Ok(OpenedRecords { passed_over: true, ..OpenedRecords::default() });
     }
     set_aside(dir, &why)?;
     Ok(match Disk::open(root, cache_bytes, waits)? {
         Ok(opened) => opened.into(),
         Err(why) => {
             tracing::error!(%why, "no state can be kept on the disk: it is tried again later");
-            Found::default()
+            OpenedRecords::default()
         }
     })
 }
@@ -76,15 +80,15 @@ fn set_aside(dir: &DataDir, why: &Failed) -> Result<(), OpenError> {
     set_aside().map_err(OpenError::io(&state, "setting it aside"))
 }
 
-/// The state to begin from, which the log has to reach: the newer of cut and snapshot.
+/// The state to begin from, which the log has to reach: the newer of save point and snapshot.
 pub(crate) fn begin(
     root: &Path,
-    cut: Option<(CutAt, Machine)>,
+    save_point: Option<(SavedAt, Machine)>,
     passed_over: bool,
     snapshots: &Snapshots,
     purged: Option<LogId>,
 ) -> Result<Replica, OpenError> {
-    let replica = newest(root, cut, snapshots)?;
+    let replica = newest(root, save_point, snapshots)?;
     let purged = purged.map(|purged| purged.index);
     let begins = replica.last_applied.map(|applied| applied.index);
     if purged <= begins {
@@ -105,12 +109,12 @@ pub(crate) fn begin(
 
 fn newest(
     root: &Path,
-    cut: Option<(CutAt, Machine)>,
+    save_point: Option<(SavedAt, Machine)>,
     snapshots: &Snapshots,
 ) -> Result<Replica, OpenError> {
-    let cut_at = cut.as_ref().and_then(|(at, _)| at.last_applied);
+    let saved_at = save_point.as_ref().and_then(|(at, _)| at.last_applied);
     if let Some(snapshot) = snapshots.current()
-        && snapshot.meta.last_log_id > cut_at
+        && snapshot.meta.last_log_id > saved_at
     {
         match snapshot::load(&snapshot.snapshot.path) {
             Ok((meta, machine)) => {
@@ -128,7 +132,7 @@ fn newest(
             Err(error) => tracing::error!(%error, "the snapshot could not be loaded"),
         }
     }
-    Ok(match cut {
+    Ok(match save_point {
         Some((at, machine)) => Replica {
             machine,
             last_applied: at.last_applied,

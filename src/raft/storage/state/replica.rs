@@ -9,9 +9,9 @@ pub(crate) struct Replica {
     pub(crate) machine: Machine,
     pub(crate) last_applied: Option<LogId>,
     pub(crate) membership: StoredMembership,
-    /// Log bytes applied since the last cut.
+    /// Log bytes applied since the last save point.
     pub(crate) bytes_since_cut: u64,
-    /// The records on disk belong to another state: the next cut writes all of them.
+    /// The records on disk belong to another state: the next save point writes all of them.
     pub(crate) detached: bool,
 }
 

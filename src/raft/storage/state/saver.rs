@@ -1,13 +1,13 @@
-//! The thread that writes cuts.
+//! The thread that writes save points.
 //!
 //! Applying never touches the disk. Every now and then this thread takes what changed,
 //! under the machine's lock but without encoding anything, and writes it at its own pace. Between
-//! two cuts the log is the truth: a crash costs replaying it from the last cut.
+//! two save points the log is the truth: a crash costs replaying it from the last save point.
 //!
-//! It writes in the background also to the scheduler: a cut of a busy node is a second of work, which
+//! It writes in the background also to the scheduler: a save point of a busy node is a second of work, which
 //! would be taken from the turns. What holds the machine's lock runs as everything else does.
 //!
-//! On a disk that is nearly full it waits, between two batches too: a cut can be done without, and the
+//! On a disk that is nearly full it waits, between two batches too: a save point can be done without, and the
 //! room that is left is for the log. Where the disk fills within one batch, sled is let go, and the
 //! records are written anew once there is room ([`super::anew`]).
 //!
@@ -25,11 +25,11 @@ use parking_lot::{Mutex, RwLock};
 use rustix::process::nice;
 use tokio::sync::oneshot;
 
-use super::anew::Anew;
 use super::batching::Waits;
-use super::disk::{CutAt, Disk};
+use super::disk::{Disk, SavedAt};
 use super::failed::Failed;
 use super::replica::Replica;
+use super::rewrite::Rewrite;
 use crate::machine::Frozen;
 use crate::raft::storage::data_dir::DataDir;
 use crate::raft::storage::files::fatal;
@@ -38,7 +38,7 @@ use crate::raft::types::LogId;
 /// How much nicer what writes the state is: it gets a tenth of the share of what serves.
 const BACKGROUND: i32 = 10;
 
-/// Asks the saver for a cut, now; it may be waited for. With the last sender it ends.
+/// Asks the saver for a save point, now; it may be waited for. With the last sender it ends.
 pub(crate) struct Ask(pub(crate) Option<oneshot::Sender<()>>);
 
 /// What scrubs have found.
@@ -56,9 +56,9 @@ pub(crate) struct Saver {
     pub(crate) replica: Arc<RwLock<Replica>>,
     /// `None` where it could not be opened, and once it has met a full disk: sled writes nothing more then.
     pub(crate) disk: Option<Disk>,
-    pub(crate) anew: Anew,
+    pub(crate) rewrite: Rewrite,
     pub(crate) waits: Waits,
-    /// Where the last cut is.
+    /// Where the last save point is.
     pub(crate) flushed: Arc<Mutex<Option<LogId>>>,
     pub(crate) every: Duration,
     pub(crate) scrub_every: Duration,
@@ -80,11 +80,11 @@ impl Saver {
         loop {
             match asks.recv_timeout(due.saturating_duration_since(Instant::now())) {
                 Ok(Ask(done)) => {
-                    drop(self.cut(false, done.is_some()));
+                    drop(self.save(false, done.is_some()));
                     // Whoever asked may have gone.
                     let _ = done.map(|done| done.send(()));
                 }
-                Err(RecvTimeoutError::Timeout) => drop(self.cut(false, false)),
+                Err(RecvTimeoutError::Timeout) => drop(self.save(false, false)),
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             if Instant::now() >= scrub_due {
@@ -97,35 +97,35 @@ impl Saver {
 
     /// Brings the disk up to the machine, at once where somebody waits. To `scrub`, also answers the
     /// machine as it is there now.
-    fn cut(&mut self, scrub: bool, hurry: bool) -> Option<(CutAt, Frozen)> {
+    fn save(&mut self, scrub: bool, hurry: bool) -> Option<(SavedAt, Frozen)> {
         if self.waits.are_over() || self.waits.is_short() {
             // What room is left is for the log. A restart replays more of it.
             return None;
         }
-        let anew = self.anew.is_due(self.disk.as_ref(), &self.waits);
-        if self.disk.is_none() && !anew {
+        let rewrites = self.rewrite.is_due(self.disk.as_ref(), &self.waits);
+        if self.disk.is_none() && !rewrites {
             return None;
         }
         let (at, changes, whole, frozen) = {
             let mut replica = self.replica.write();
-            let at = CutAt {
+            let at = SavedAt {
                 last_applied: replica.last_applied,
                 membership: replica.membership.clone(),
             };
-            if at.last_applied == *self.flushed.lock() && !replica.detached && !anew {
+            if at.last_applied == *self.flushed.lock() && !replica.detached && !rewrites {
                 return scrub.then(|| (at, replica.machine.freeze()));
             }
             replica.bytes_since_cut = 0;
-            let changes = replica.machine.cut();
+            let changes = replica.machine.save_point();
             // The records on disk are not what this machine grew from: they are replaced.
-            let whole = std::mem::take(&mut replica.detached) || anew;
+            let whole = std::mem::take(&mut replica.detached) || rewrites;
             let frozen = (whole || scrub).then(|| replica.machine.freeze());
             (at, changes, whole, frozen)
         };
         let last_applied = at.last_applied;
-        let (mut places, waits) = (self.anew.clone(), self.waits.clone());
+        let (mut places, waits) = (self.rewrite.clone(), self.waits.clone());
         let saved = self.writing(hurry, |disk| match (&frozen, disk) {
-            (Some(frozen), disk) if anew => {
+            (Some(frozen), disk) if rewrites => {
                 places.write(disk, || frozen.records(), at.clone(), &waits)
             }
             (Some(frozen), Some(disk)) if whole => disk.save_whole(frozen.records(), at.clone()),
@@ -133,11 +133,11 @@ impl Saver {
             // It would be written anew.
             (_, None) => Err(Failed::NoRoom),
         });
-        self.anew = places;
-        if anew && let Err(why) = &saved {
+        self.rewrite = places;
+        if rewrites && let Err(why) = &saved {
             // Whatever became of it: memory, log and snapshot have the state, and it is tried again.
             tracing::warn!(%why, "the state is not written anew: for now a restart reads more of the log");
-            // What changed since the last cut is not in records that stay.
+            // What changed since the last save point is not in records that stay.
             self.replica.write().detached = true;
             return None;
         }
@@ -202,7 +202,7 @@ impl Saver {
 
     /// Reads all records again; what is not as it was written is written anew.
     pub(crate) fn scrub(&mut self) {
-        let Some((at, frozen)) = self.cut(true, false) else { return };
+        let Some((at, frozen)) = self.save(true, false) else { return };
         let closing = self.scrubs.clone();
         let compared = self.writing(false, |disk| {
             let Some(disk) = disk else { return Ok(None) };
@@ -212,7 +212,7 @@ impl Saver {
         let why = match compared {
             // Nobody waits for the end of a scrub.
             Ok(None) => return,
-            // The next cut finds that out too, and does something about it.
+            // The next save point finds that out too, and does something about it.
             Err(Failed::NoRoom) => return,
             Ok(Some(true)) => {
                 self.scrubs.done.fetch_add(1, Ordering::Relaxed);

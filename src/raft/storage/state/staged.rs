@@ -1,6 +1,6 @@
-//! The changes of a large cut, packed, until they are moved to where they belong.
+//! The changes of a large save point, packed, until they are moved to where they belong.
 //!
-//! A large cut is written twice, so that all of it or none survives a crash. What is staged is only
+//! A large save point is written twice, so that all of it or none survives a crash. What is staged is only
 //! ever read in one go, so it needs no key a record: it is packed into blocks, and the staging costs a
 //! few large writes instead of an insertion and a removal for each record.
 //!
@@ -101,7 +101,7 @@ fn one(bytes: &[u8]) -> Option<(Change, &[u8])> {
     Some(((key.to_vec(), value), bytes))
 }
 
-/// Everything staged in this form; what is there in the other one is left from a cut that never
+/// Everything staged in this form; what is there in the other one is left from a save point that never
 /// counted.
 pub(crate) fn staged(
     db: &::sled::Db,
@@ -117,7 +117,8 @@ pub(crate) fn staged(
             let db = db.clone();
             let blocks = (0..count).map(move |number| {
                 let block = sled(|| db.get(block_key(number)))?;
-                let missing = || Failed::broken(format!("block {number} of a cut is missing"));
+                let missing =
+                    || Failed::broken(format!("block {number} of a save point is missing"));
                 unpack(&block.ok_or_else(missing)?)
             });
             Box::new(blocks.flat_map(|block| match block {
@@ -145,7 +146,7 @@ mod tests {
         blocks
     }
 
-    /// Format 1 for ever: a crash in the middle of a cut leaves it to the next program.
+    /// Format 1 for ever: a crash in the middle of a save point leaves it to the next program.
     #[test]
     fn golden_bytes_of_a_block() {
         let changes = [(b"key".to_vec(), Some(b"value".to_vec())), (b"gone".to_vec(), None)];

@@ -1,5 +1,5 @@
-pub(crate) mod anew;
 pub(crate) mod openings;
+pub(crate) mod rewrite;
 pub(crate) mod staging;
 
 use std::path::Path;
@@ -13,10 +13,10 @@ use openraft::{EntryPayload, StorageError};
 use parking_lot::{Mutex, RwLock};
 use uuid::Uuid;
 
-use super::anew::Anew;
 use super::batching::Waits;
 use super::disk::Disk;
 use super::replica::Replica;
+use super::rewrite::Rewrite;
 use super::saver::Saver;
 use super::{MARKS_MAX, StateOptions, StateStore};
 use crate::codec;
@@ -63,7 +63,7 @@ fn try_open(root: &Path) -> Result<(LogStore, StateStore, Arc<Heard>), OpenError
     let dir = stamped(root);
     let log = LogStore::open(&dir, LogOptions::default())?;
     let heard = Arc::new(Heard::default());
-    // No cut comes by itself: the tests say when.
+    // No save point comes by itself: the tests say when.
     let options = StateOptions { cut_every: Duration::from_secs(3600), ..StateOptions::default() };
     let state = StateStore::open(&dir, &log, options, heard.clone(), None)?;
     Ok((log, state, heard))
@@ -135,18 +135,18 @@ async fn a_restart_goes_on_from_the_cut() {
     let large = vec![7u8; 200_000];
     let (log, mut state, heard) = open(dir.path());
     apply(&mut state, vec![entry(1, vec![put("a", vec![1])])]).await;
-    state.cut().await;
-    assert_eq!(state.flushed_cut(), Some(test_log_id(1, 1)));
+    state.save().await;
+    assert_eq!(state.saved_log_id(), Some(test_log_id(1, 1)));
     apply(&mut state, vec![entry(2, vec![put("b", large.clone()), put("c", vec![3])])]).await;
     apply(&mut state, vec![entry(3, vec![Op::Delete { row: row("a"), expect: Expect::Any }])])
         .await;
-    state.cut().await;
+    state.save().await;
     // A large record that shrinks leaves nothing of itself.
     apply(&mut state, vec![entry(4, vec![put("b", vec![9; 30_000]), put("d", vec![])])]).await;
-    state.cut().await;
+    state.save().await;
     let expected = hash(&state);
     assert_eq!(heard.applied.lock().len(), 4);
-    // What was not cut is gone with the process; the log has it.
+    // What was not saved is gone with the process; the log has it.
     apply(&mut state, vec![entry(5, vec![put("lost", vec![5])])]).await;
     drop((log, state));
 
@@ -176,7 +176,7 @@ pub(crate) fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// At any instant of large cuts, what lies on the disk opens as the state before or after one.
+/// At any instant of large save points, what lies on the disk opens as the state before or after one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_cut_that_is_cut_off_is_all_or_nothing() {
     let dir = tempfile::tempdir().unwrap();
@@ -189,15 +189,15 @@ async fn a_large_cut_that_is_cut_off_is_all_or_nothing() {
         apply(&mut state, vec![entry(index, many(index * 500, index * 500 + 3000, index as u8))])
             .await;
         hashes.insert(Some(test_log_id(1, index)), hash(&state));
-        let cutting = state.clone();
-        let cut = tokio::spawn(async move { cutting.cut().await });
-        while !cut.is_finished() && taken < 40 {
+        let saving = state.clone();
+        let saved = tokio::spawn(async move { saving.save().await });
+        while !saved.is_finished() && taken < 40 {
             copy_dir(&dir.path().join("state"), &copies.path().join(format!("{taken}/state")));
             taken += 1;
         }
-        cut.await.unwrap();
+        saved.await.unwrap();
     }
-    assert!(taken > 4, "no copy fell into a cut");
+    assert!(taken > 4, "no copy fell into a save point");
     drop((log, state));
     let mut seen = std::collections::BTreeSet::new();
     for copy in 0..taken {
@@ -220,7 +220,7 @@ async fn a_restart_begins_from_the_snapshot_where_it_is_newer() {
     let dir = tempfile::tempdir().unwrap();
     let (log, mut state, _) = open(dir.path());
     apply(&mut state, vec![entry(1, vec![put("a", vec![1])])]).await;
-    state.cut().await;
+    state.save().await;
     apply(&mut state, vec![entry(2, many(0, 1000, 2))]).await;
     let snapshot = state.get_snapshot_builder().await.build_snapshot().await.unwrap();
     assert_eq!(snapshot.meta.last_log_id, Some(test_log_id(1, 2)));
@@ -229,10 +229,10 @@ async fn a_restart_begins_from_the_snapshot_where_it_is_newer() {
 
     let (log, mut state, _) = open(dir.path());
     assert_eq!((state.last_applied(), hash(&state)), (Some(test_log_id(1, 2)), expected));
-    // The next cut replaces the records of the older state.
+    // The next save point replaces the records of the older state.
     apply(&mut state, vec![entry(3, vec![put("z", vec![3])])]).await;
     let expected = hash(&state);
-    state.cut().await;
+    state.save().await;
     drop((log, state));
     let (_log, mut state, _) = open(dir.path());
     assert_eq!((state.last_applied(), hash(&state)), (Some(test_log_id(1, 3)), expected));
@@ -249,7 +249,7 @@ async fn an_installed_snapshot_replaces_the_state_for_good() {
 
     let (log, mut follower, heard) = open(dirs.1.path());
     apply(&mut follower, vec![entry(1, vec![put("stale", vec![1])])]).await;
-    follower.cut().await;
+    follower.save().await;
     let incoming = dirs.1.path().join("incoming");
     std::fs::copy(&snapshot.snapshot.path, &incoming).unwrap();
     let received = SnapshotFile { path: incoming, bytes: snapshot.snapshot.bytes };
@@ -257,7 +257,7 @@ async fn an_installed_snapshot_replaces_the_state_for_good() {
     assert_eq!(hash(&follower), hash(&leader));
     assert_eq!(*heard.installed.lock(), 2);
     assert_eq!(follower.last_applied(), Some(test_log_id(1, 2)));
-    follower.cut().await;
+    follower.save().await;
     drop((log, follower));
 
     std::fs::remove_dir_all(dirs.1.path().join("snapshots")).unwrap();
@@ -307,7 +307,7 @@ async fn m4_a_state_that_the_log_does_not_reach_is_quarantined() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, mut state, _) = open(dir.path());
     apply(&mut state, vec![entry(1, vec![put("a", vec![1])])]).await;
-    state.cut().await;
+    state.save().await;
     use openraft::storage::RaftLogStorage;
     log.purge(test_log_id(1, 9)).await.unwrap();
     log.close().await;
@@ -321,7 +321,7 @@ async fn m4_a_damaged_state_is_set_aside_and_made_again_from_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let (log, mut state, _) = open(dir.path());
     apply(&mut state, vec![entry(1, many(0, 500, 1))]).await;
-    state.cut().await;
+    state.save().await;
     drop((log, state));
     let path = dir.path().join("state/db");
     let mut bytes = std::fs::read(&path).unwrap();
@@ -331,7 +331,7 @@ async fn m4_a_damaged_state_is_set_aside_and_made_again_from_the_log() {
     bytes[at] ^= 0x20;
     std::fs::write(&path, bytes).unwrap();
     let (_log, state, _) = open(dir.path());
-    // Wherever the flip hit, the state is whole: the cut's, or none yet.
+    // Wherever the flip hit, the state is whole: the save point's, or none yet.
     match state.last_applied() {
         None => assert_eq!(hash(&state), Machine::default().freeze().hash()),
         Some(_) => assert_eq!(value(&state, "row-00250"), Some(vec![1; 40])),
@@ -387,7 +387,7 @@ async fn m5_a_newer_program_goes_on_where_an_older_one_halted() {
     let error = state.apply(entries).await.unwrap_err().to_string();
     let needs = format!("needs level {LEVEL}");
     assert!(error.contains(&needs) && error.contains("up to level 1"), "{error}");
-    state.cut().await;
+    state.save().await;
     state.close().await;
     drop((log, state));
     let (_log, mut state) = open_at(dir.path(), LEVEL).unwrap();
@@ -405,13 +405,13 @@ async fn m5_the_state_of_a_newer_program_is_left_as_it_is() {
         let (log, mut state) = open_at(dir.path(), u32::MAX).unwrap();
         apply(&mut state, vec![entry(1, vec![put("k", b"v".to_vec())])]).await;
         if snapshot {
-            state.cut().await;
+            state.save().await;
         }
         apply(&mut state, vec![raise(2, LEVEL + 1)]).await;
         if snapshot {
             state.get_snapshot_builder().await.build_snapshot().await.unwrap();
         } else {
-            state.cut().await;
+            state.save().await;
         }
         drop((log, state));
         for _ in 0..2 {
@@ -487,7 +487,7 @@ fn case_o6_a_record_that_changed_on_the_disk_is_found_and_written_anew() {
     let mut saver = Saver {
         replica: Arc::new(RwLock::new(replica)),
         disk: Some(Disk::open(root.path(), 1 << 20, &Waits::default()).unwrap().unwrap().disk),
-        anew: Anew::new(root.path(), 1 << 20, u64::MAX),
+        rewrite: Rewrite::new(root.path(), 1 << 20, u64::MAX),
         waits: Waits::default(),
         flushed: Arc::default(),
         every: Duration::MAX,

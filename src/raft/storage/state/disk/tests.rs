@@ -2,7 +2,7 @@ use std::path::Path;
 
 use openraft::Membership;
 
-use super::{CUT, CutAt, Disk, PackedCut, StoredCut};
+use super::{Disk, PackedSavePoint, SAVE_POINT, SavedAt, StoredSavePoint};
 use crate::codec;
 use crate::codec::Kind;
 use crate::machine::Machine;
@@ -31,20 +31,20 @@ fn golden_bytes_of_records_and_cuts() {
     assert_eq!(parts, [("00036b65790000".to_owned(), "626d010ae1190953010076616c7565".to_owned())]);
     let members = Membership::new_with_defaults(vec![[1, 2].into()], []);
     let last = Some(test_log_id(2, 5));
-    let at = CutAt { last_applied: last, membership: StoredMembership::new(last, members) };
-    let cut = codec::seal(Kind::StateCut, &StoredCut { generation: 3, at });
-    assert_eq!(hex(&cut), "626d010baff6b45803010205010205010201020201000000000200000000");
-    let cut = codec::open(Kind::StateCut, &cut).unwrap();
-    let packed = codec::seal(Kind::StateCutPacked, &PackedCut { cut, blocks: 7 });
+    let at = SavedAt { last_applied: last, membership: StoredMembership::new(last, members) };
+    let save_point = codec::seal(Kind::StateCut, &StoredSavePoint { generation: 3, at });
+    assert_eq!(hex(&save_point), "626d010baff6b45803010205010205010201020201000000000200000000");
+    let save_point = codec::open(Kind::StateCut, &save_point).unwrap();
+    let packed = codec::seal(Kind::StateCutPacked, &PackedSavePoint { save_point, blocks: 7 });
     assert_eq!(hex(&packed[8..]), "0301020501020501020102020100000000020000000007");
 }
 
-/// The next whole cut would be written among them.
+/// The next whole save point would be written among them.
 #[test]
 fn m4_what_is_left_of_a_whole_cut_and_cannot_be_removed_is_damage() {
     let dir = tempfile::tempdir().unwrap();
     let mut disk = opened(dir.path());
-    let at = CutAt { last_applied: None, membership: StoredMembership::default() };
+    let at = SavedAt { last_applied: None, membership: StoredMembership::default() };
     disk.save_whole(Machine::default().freeze().records(), at).unwrap();
     let next = disk.known.generation + 1;
     for row in 0..2000u32 {
@@ -73,9 +73,9 @@ proptest! {
     ) {
         let dir = tempfile::tempdir().unwrap();
         let disk = opened(dir.path());
-        let at = CutAt { last_applied: None, membership: StoredMembership::default() };
-        let cut = StoredCut { generation: 0, at };
-        disk.db.insert(CUT, codec::seal(Kind::StateCut, &cut)).unwrap();
+        let at = SavedAt { last_applied: None, membership: StoredMembership::default() };
+        let save_point = StoredSavePoint { generation: 0, at };
+        disk.db.insert(SAVE_POINT, codec::seal(Kind::StateCut, &save_point)).unwrap();
         for (key, value) in records {
             let key = [&[b'd', 0, 0, 0, 0][..], &key].concat();
             let value = if sealed { codec::seal_raw(Kind::StateRecord, &value) } else { value };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 
-use super::anew::{names, open_with, seldom};
+use super::rewrite::{names, open_with, seldom};
 use super::staging::changes;
 use super::{Heard, apply, batch, entry, hash, many, open, put, stamped};
 use crate::machine::Machine;
@@ -15,10 +15,10 @@ use crate::raft::storage::files::OpenError;
 use crate::raft::storage::log::{LogOptions, LogStore, test_log_id};
 use crate::raft::storage::small_disk::SmallDisk;
 use crate::raft::storage::state::StateStore;
-use crate::raft::storage::state::anew::Anew;
 use crate::raft::storage::state::batching::Waits;
 use crate::raft::storage::state::disk::Disk;
 use crate::raft::storage::state::replica::Replica;
+use crate::raft::storage::state::rewrite::Rewrite;
 use crate::raft::storage::state::saver::Saver;
 
 fn open_state(
@@ -37,7 +37,7 @@ async fn m4_a_state_that_there_is_no_room_to_open_is_passed_over_and_written_ane
     let (log, mut state, _) = open(&root);
     let first = || vec![entry(1, many(0, 500, 1))];
     apply(&mut state, first()).await;
-    state.cut().await;
+    state.save().await;
     drop((log, state));
 
     let dir = stamped(&root);
@@ -48,11 +48,11 @@ async fn m4_a_state_that_there_is_no_room_to_open_is_passed_over_and_written_ane
     assert_eq!(names(&root), ["state"]);
     junk.leave(u64::MAX);
     apply(&mut state, first()).await;
-    state.cut().await;
-    assert_eq!(state.flushed_cut(), Some(test_log_id(1, 1)));
+    state.save().await;
+    assert_eq!(state.saved_log_id(), Some(test_log_id(1, 1)));
     // Opening it has something to write again.
     apply(&mut state, vec![entry(2, many(0, 500, 2))]).await;
-    state.cut().await;
+    state.save().await;
     let expected = hash(&state);
     state.close().await;
     drop(state);
@@ -76,7 +76,7 @@ async fn m4_a_cut_that_a_stop_left_unfinished_waits_for_room() {
     let dir = tempfile::tempdir().unwrap();
     let (log, mut state, _) = open(dir.path());
     apply(&mut state, vec![entry(1, many(0, 2000, 1))]).await;
-    state.cut().await;
+    state.save().await;
     apply(&mut state, vec![entry(2, many(1000, 3000, 2))]).await;
     let expected = hash(&state);
     let (changed, at) = changes(&state);
@@ -105,7 +105,7 @@ async fn m4_of_damaged_states_the_last_is_kept() {
         let (log, mut state, _) = open(dir.path());
         assert_eq!(state.last_applied(), None);
         apply(&mut state, vec![entry(1, vec![put("a", vec![1])])]).await;
-        state.cut().await;
+        state.save().await;
         drop((log, state));
         kept = names(dir.path());
         // sled's list of its pages is checked as a whole.
@@ -119,12 +119,12 @@ async fn m4_of_damaged_states_the_last_is_kept() {
     assert!(kept[1].starts_with("state-damaged-"), "{kept:?}");
 }
 
-fn saver(dir: &DataDir, machine: Machine, disk: Option<Disk>, anew: Anew) -> Saver {
+fn saver(dir: &DataDir, machine: Machine, disk: Option<Disk>, rewrite: Rewrite) -> Saver {
     let replica = Replica { machine, last_applied: Some(test_log_id(1, 1)), ..Replica::empty() };
     Saver {
         replica: Arc::new(RwLock::new(replica)),
         disk,
-        anew,
+        rewrite,
         waits: Waits::default(),
         flushed: Arc::default(),
         every: Duration::MAX,
@@ -144,7 +144,7 @@ fn m4_a_state_that_cannot_be_put_in_its_place_is_written_anew_later() {
     let expected = machine.freeze().hash();
     let begin = |machine, above| {
         let opened = Disk::open(root.path(), 1 << 20, &Waits::default()).unwrap().unwrap();
-        saver(&dir, machine, Some(opened.disk), Anew::new(root.path(), 1 << 20, above))
+        saver(&dir, machine, Some(opened.disk), Rewrite::new(root.path(), 1 << 20, above))
     };
     begin(machine.clone(), u64::MAX).scrub();
     // An opening fills the file up to many times these records.

@@ -1,4 +1,4 @@
-//! Large cuts, cut off at any point and in either form of staging.
+//! Large save points, cut off at any point and in either form of staging.
 
 use std::sync::Arc;
 
@@ -6,14 +6,14 @@ use super::{Heard, apply, entry, hash, many, open, stamped};
 use crate::raft::storage::disk_space::DiskSpace;
 use crate::raft::storage::log::{LogOptions, LogStore, test_log_id};
 use crate::raft::storage::state::batching::Waits;
-use crate::raft::storage::state::disk::{CutAt, Disk};
+use crate::raft::storage::state::disk::{Disk, SavedAt};
 use crate::raft::storage::state::{StateOptions, StateStore};
 
-/// What changed since the last cut, and up to where.
-pub(crate) fn changes(state: &StateStore) -> (crate::machine::Cut, CutAt) {
+/// What changed since the last save point, and up to where.
+pub(crate) fn changes(state: &StateStore) -> (crate::machine::SavePoint, SavedAt) {
     let mut replica = state.shared.replica.write();
     let membership = replica.membership.clone();
-    (replica.machine.cut(), CutAt { last_applied: replica.last_applied, membership })
+    (replica.machine.save_point(), SavedAt { last_applied: replica.last_applied, membership })
 }
 
 #[tokio::test]
@@ -22,12 +22,12 @@ async fn a_committed_cut_is_finished_and_an_uncommitted_one_forgotten() {
         let dir = tempfile::tempdir().unwrap();
         let (log, mut state, _) = open(dir.path());
         apply(&mut state, vec![entry(1, many(0, 2000, 1))]).await;
-        state.cut().await;
+        state.save().await;
         let before = hash(&state);
         apply(&mut state, vec![entry(2, many(1000, 3000, 2))]).await;
         let after = hash(&state);
         let (changes, at) = changes(&state);
-        // The store itself must not cut any more: its machine believes it has.
+        // The store itself must not save any more: its machine believes it has.
         *state.shared.flushed.lock() = at.last_applied;
         drop((log, state));
         let mut opened = Disk::open(dir.path(), 1 << 20, &Waits::default()).unwrap().unwrap();
@@ -43,7 +43,7 @@ async fn a_committed_cut_is_finished_and_an_uncommitted_one_forgotten() {
     }
 }
 
-/// What an interrupted cut of one program staged and never stated is not moved with what another one
+/// What an interrupted save point of one program staged and never stated is not moved with what another one
 /// stated in its own form.
 #[tokio::test]
 async fn what_was_staged_in_the_other_form_and_never_counted_is_not_moved() {
@@ -51,13 +51,13 @@ async fn what_was_staged_in_the_other_form_and_never_counted_is_not_moved() {
         let dir = tempfile::tempdir().unwrap();
         let (log, mut state, _) = open(dir.path());
         apply(&mut state, vec![entry(1, many(0, 2000, 1))]).await;
-        state.cut().await;
-        // A cut that nobody will state, of values that nobody will see again.
+        state.save().await;
+        // A save point that nobody will state, of values that nobody will see again.
         apply(&mut state, vec![entry(2, many(0, 1500, 2))]).await;
         let (forgotten, at) = changes(&state);
         apply(&mut state, vec![entry(3, many(1000, 3000, 3))]).await;
         let expected = hash(&state);
-        // The second cut holds everything of the first anew, as the log would bring it.
+        // The second save point holds everything of the first anew, as the log would bring it.
         let replica = state.shared.replica.read().machine.freeze();
         let (_, later) = changes(&state);
         *state.shared.flushed.lock() = later.last_applied;
@@ -87,7 +87,7 @@ async fn m4_a_cut_that_counts_and_misses_a_block_is_damaged() {
     let dir = tempfile::tempdir().unwrap();
     let (log, mut state, _) = open(dir.path());
     apply(&mut state, vec![entry(1, many(0, 2000, 1))]).await;
-    state.cut().await;
+    state.save().await;
     apply(&mut state, vec![entry(2, many(0, 2000, 2))]).await;
     let (changed, at) = changes(&state);
     *state.shared.flushed.lock() = at.last_applied;
@@ -100,7 +100,7 @@ async fn m4_a_cut_that_counts_and_misses_a_block_is_damaged() {
     assert!(why.to_string().contains("block 1"), "{why}");
 }
 
-/// What cannot be written is not lost: the log has it, and the next cut brings it once there is room.
+/// What cannot be written is not lost: the log has it, and the next save point brings it once there is room.
 #[tokio::test]
 async fn m4_no_cut_is_begun_on_a_disk_that_is_nearly_full() {
     let dir = tempfile::tempdir().unwrap();
@@ -115,7 +115,7 @@ async fn m4_no_cut_is_begun_on_a_disk_that_is_nearly_full() {
     };
     apply(&mut state, vec![entry(1, many(0, 2000, 1))]).await;
     let expected = hash(&state);
-    state.cut().await;
+    state.save().await;
     assert_eq!(*state.shared.flushed.lock(), None);
     state.close().await;
     assert_eq!(*state.shared.flushed.lock(), None);
@@ -123,7 +123,7 @@ async fn m4_no_cut_is_begun_on_a_disk_that_is_nearly_full() {
     let (_log, mut state, _) = open(dir.path());
     assert_eq!(state.last_applied(), None, "the entries come from the log");
     apply(&mut state, vec![entry(1, many(0, 2000, 1))]).await;
-    state.cut().await;
+    state.save().await;
     drop((_log, state));
     let (_log, state, _) = open(dir.path());
     assert_eq!((hash(&state), state.last_applied()), (expected, Some(test_log_id(1, 1))));

@@ -1,0 +1,63 @@
+# Three replicas on one machine, and no other service.
+#
+#   (umask 077; head -c 32 /dev/urandom | base64 > cluster/secret); sudo chown 10001 cluster/secret
+#   docker compose --file cluster/compose.yaml up --detach
+#
+# With one address for all, http://127.0.0.1:8080, that leads to nodes which are ready:
+#
+#   docker compose --file cluster/compose.yaml --profile balancer up --detach
+#
+# On three machines: one service on each, with addresses that the others reach in place of n1, n2 and n3.
+x-node: &node
+  image: ${BOTMESH_IMAGE:-botmesh}
+  restart: unless-stopped
+  # Longer than a stop takes (stop_within, 8 s by default, and some seconds more).
+  stop_grace_period: 30s
+  secrets: [botmesh]
+x-settings: &settings
+  BOTMESH_SECRET_FILE: /run/secrets/botmesh
+  BOTMESH_BOOTSTRAP_EXPECT: "3"
+  BOTMESH_PEERS: n1:9101,n2:9101,n3:9101
+  BOTMESH_LEASE: ${BOTMESH_LEASE:-15s}
+
+services:
+  n1:
+    <<: *node
+    environment:
+      <<: *settings
+      BOTMESH_NAME: n1
+      BOTMESH_ADVERTISE: n1:9101
+    ports: ["${BOTMESH_PORT_1:-127.0.0.1:8101}:8101"]
+    volumes: ["n1:/data"]
+  n2:
+    <<: *node
+    environment:
+      <<: *settings
+      BOTMESH_NAME: n2
+      BOTMESH_ADVERTISE: n2:9101
+    ports: ["${BOTMESH_PORT_2:-127.0.0.1:8102}:8101"]
+    volumes: ["n2:/data"]
+  n3:
+    <<: *node
+    environment:
+      <<: *settings
+      BOTMESH_NAME: n3
+      BOTMESH_ADVERTISE: n3:9101
+    ports: ["${BOTMESH_PORT_3:-127.0.0.1:8103}:8101"]
+    volumes: ["n3:/data"]
+
+  balancer:
+    profiles: [balancer]
+    image: ${BOTMESH_BALANCER_IMAGE:-haproxy:3.0}
+    restart: unless-stopped
+    ports: ["${BOTMESH_PORT:-127.0.0.1:8080}:8080"]
+    volumes: ["./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
+
+secrets:
+  botmesh:
+    file: ${BOTMESH_SECRET:-./secret}
+
+volumes:
+  n1:
+  n2:
+  n3:

@@ -1,0 +1,209 @@
+//! A restaurant that takes bookings, on every platform from one code; the guide builds it step by step.
+//!
+//! `cargo run -p examples --example restaurant -- up`, then say `book` in the page it prints. Providers come from the
+//! configuration file. `STAFF_CHAT`, `telegram:-100123` say, is the chat in which the staff sits.
+
+use std::time::{Duration, SystemTime};
+
+use botmesh::bot::{Access, BotBuilder, Convo, Ctx, Flow, FlowId, Next, Result, Route};
+use botmesh::content::Button;
+use botmesh::types::ChatKey;
+use botmesh::{Content, steps};
+use jiff::civil::Date;
+use jiff::{ToSpan, Zoned};
+use serde::{Deserialize, Serialize};
+
+const ZONE: &str = "Europe/Vienna";
+
+/// What a conversation keeps between its questions, and the restaurant of each booking.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Booking {
+    day: Date,
+    hour: i8,
+    guests: u32,
+    name: String,
+    phone: String,
+}
+
+steps! { enum At { Day, Hour, Guests, Name, Phone, Check, Book } }
+
+const BOOKING: FlowId<Booking> = FlowId::new("booking");
+
+async fn booking(at: At, c: &mut Convo<Booking>) -> Result<Next<At>> {
+    match at {
+        At::Day => c.state.day = c.ask("Which day?").one_of(next_days()?).await?,
+        At::Hour => {
+            let hours = (18..22).map(|hour| (format!("{hour}:00"), hour));
+            c.state.hour = c.ask("What time?").one_of(hours).await?;
+        }
+        At::Guests => {
+            let fits = |guests: &u32| match guests {
+                1..=8 => Ok(()),
+                _ => Err("We have tables for one to eight. How many are you?"),
+            };
+            c.state.guests =
+                c.ask("How many are you?").parse("A number, please.").check(fits).await?;
+        }
+        At::Name => c.state.name = c.ask("What name?").await?,
+        At::Phone => c.state.phone = c.ask("And your phone number?").await?,
+        At::Check => {
+            let summary = format!("{}. Is that right?", line(&c.state));
+            let parts =
+                [("Day", At::Day), ("Time", At::Hour), ("Guests", At::Guests), ("Name", At::Name)];
+            return c.review(summary, parts).await;
+        }
+        At::Book => return book(c).await,
+    }
+    c.next()
+}
+
+/// Writes the booking down, and reminds of it. Doing it twice is as good as once: this step may run again.
+async fn book(c: &mut Convo<Booking>) -> Result<Next<At>> {
+    let (chat, booking) = (c.chat()?.to_string(), c.state.clone());
+    let day = c.shared::<Vec<(String, Booking)>>(&booking.day.to_string())?;
+    day.update(|all| {
+        all.retain(|(guest, _)| *guest != chat);
+        all.push((chat.clone(), booking.clone()));
+    })
+    .await?;
+    let begins = SystemTime::from(booking.day.at(booking.hour, 0, 0, 0).in_tz(ZONE)?.timestamp());
+    let text = format!("See you at {}:00, {}!", booking.hour, booking.name);
+    c.remind(&format!("visit {chat}"), begins - Duration::from_secs(3 * 3_600), text).await?;
+    let plan = Content::photo(include_bytes!("plan.png")).file_name("plan.png");
+    c.say(plan.caption("Booked. The green table is yours.")).await?;
+    c.end()
+}
+
+fn today() -> Result<Date> {
+    Ok(Zoned::now().in_tz(ZONE)?.date())
+}
+
+/// The next days, as buttons.
+fn next_days() -> Result<Vec<(Button, Date)>> {
+    let today = today()?;
+    let day = |n: i32| {
+        let date = today.checked_add(n.days())?;
+        Ok((Button::new(date.to_string(), date.strftime("%a %-d %b").to_string()), date))
+    };
+    (1..8).map(day).collect()
+}
+
+fn line(booking: &Booking) -> String {
+    let Booking { day, hour, guests, name, phone } = booking;
+    format!("{}, {hour}:00: {name}, {guests} guests, {phone}", day.strftime("%a %-d %b"))
+}
+
+/// For the staff: `/list`, or `/list 2027-01-31`.
+async fn list(ctx: &mut Ctx) -> Result {
+    let day = if ctx.args().is_empty() { today()? } else { ctx.args().parse()? };
+    let all = ctx.shared::<Vec<(String, Booking)>>(&day.to_string()).get().await?;
+    let lines: Vec<String> = all.iter().map(|(_, booking)| line(booking)).collect();
+    Ok(ctx.reply(if lines.is_empty() { "Nobody.".to_owned() } else { lines.join("\n") }).await?)
+}
+
+/// For the staff: `/answer telegram:4711 Yes, we do.`
+async fn answer(ctx: &mut Ctx) -> Result {
+    let args = ctx.args().to_owned();
+    let (guest, text) = args.split_once(' ').ok_or("write /answer CHAT TEXT")?;
+    Ok(ctx.post(&guest.parse()?, text).await?)
+}
+
+/// For the staff: the bot talks to that guest again.
+async fn done(ctx: &mut Ctx) -> Result {
+    Ok(ctx.handle().hand_back(&ctx.args().parse()?).await?)
+}
+
+async fn to_a_person(ctx: &mut Ctx) -> Result {
+    ctx.hand_to_person().await?;
+    Ok(ctx.reply("Somebody will answer you here.").await?)
+}
+
+fn restaurant(builder: BotBuilder, staff: ChatKey) -> BotBuilder {
+    let (in_staff, to_staff) = (staff.clone(), staff);
+    let flow =
+        Flow::new(BOOKING, booking).persistent().back_on("back").cancel_on("stop", "Maybe later.");
+    let staffed = move |command: &'static str| {
+        let staff = in_staff.clone();
+        Route::when(move |message| {
+            let said = message.text.split_whitespace().next();
+            message.chat.chat == staff.chat && said == Some(command)
+        })
+    };
+    builder
+        .flow(flow)
+        .access(Access::everybody().limit(30, Duration::from_secs(60)))
+        .say_on_failure("Something went wrong. Please call us.")
+        .on(Route::words(["book", "table"]), async |ctx| {
+            Ok(ctx.enter(BOOKING, Booking::default()).await?)
+        })
+        .on(Route::words(["human", "person"]).anywhere(), to_a_person)
+        .on(Route::WithPerson, async move |ctx| {
+            let said = format!("{}: {}", ctx.chat(), ctx.text());
+            Ok(ctx.post(&to_staff, said).await?)
+        })
+        .on(staffed("/list"), list)
+        .on(staffed("/answer"), answer)
+        .on(staffed("/done"), done)
+        .on(Route::Any, async |ctx| {
+            let text = "I book tables. For anything else, ask for a person.";
+            Ok(ctx.reply(Content::text(text).buttons(["Book", "Person"])).await?)
+        })
+}
+
+fn main() -> std::process::ExitCode {
+    let staff = std::env::var("STAFF_CHAT").unwrap_or("webchat:staff".to_owned());
+    let staff = staff.parse().expect("STAFF_CHAT names a chat, as telegram:-100123 does");
+    botmesh::run(|builder| restaurant(builder, staff))
+}
+
+#[cfg(test)]
+mod tests {
+    use botmesh::Bot;
+    use botmesh::testing::{ScriptedProvider, ScriptedUser};
+    use botmesh::types::ChatKey;
+
+    async fn start() -> (Bot, ScriptedUser, ScriptedUser) {
+        let chat = ScriptedProvider::new("chat");
+        let bot = super::restaurant(Bot::builder(), ChatKey::new("chat", "staff"));
+        let bot = bot.provider(chat.clone()).build().await.unwrap();
+        bot.start().await.unwrap();
+        (bot, chat.user("ann"), chat.user("staff"))
+    }
+
+    #[tokio::test]
+    async fn a_table_is_booked_corrected_and_listed() {
+        let (_bot, ann, staff) = start().await;
+        ann.says("hello").await.hears_any().await;
+        ann.taps("Book").await;
+        let asked = ann.hears_any().await;
+        let days = ann.content_of(&asked);
+        let (id, title) = days.choices()[2];
+        ann.taps(title).await.hears("What time?").await.says("19:00").await;
+        ann.hears("How many are you?").await.says("40").await;
+        ann.hears("We have tables for one to eight. How many are you?").await.says("4").await;
+        ann.hears("What name?").await.says("Ann").await;
+        ann.hears("And your phone number?").await.says("+43 1").await;
+        ann.hears(&format!("{title}, 19:00: Ann, 4 guests, +43 1. Is that right?")).await;
+        ann.taps("Time").await.hears("What time?").await.taps("20:00").await;
+        ann.hears(&format!("{title}, 20:00: Ann, 4 guests, +43 1. Is that right?")).await;
+        ann.says("yes").await;
+        let booked = ann.hears_any().await;
+        assert!(ann.content_of(&booked).media.is_some(), "the plan");
+        staff.says(&format!("/list {id}")).await;
+        staff.hears(&format!("{title}, 20:00: Ann, 4 guests, +43 1")).await;
+        ann.says("/list").await.hears_any().await;
+        assert!(ann.heard().last().unwrap().text.starts_with("I book tables"), "not for guests");
+    }
+
+    #[tokio::test]
+    async fn a_person_takes_over_and_hands_back() {
+        let (_bot, ann, staff) = start().await;
+        ann.says("Person").await.hears("Somebody will answer you here.").await;
+        ann.says("Do you have a terrace?").await;
+        staff.hears("chat:ann: Do you have a terrace?").await;
+        staff.says("/answer chat:ann Yes, we do.").await;
+        ann.hears("Yes, we do.").await;
+        staff.says("/done chat:ann").await.says("/list").await.hears("Nobody.").await;
+        ann.says("table").await.hears("Which day?").await;
+    }
+}

@@ -1,0 +1,88 @@
+//! Where a conversation stands: in which step, how far in it, and whether it waits.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use crate::clock::BootInstant;
+use crate::types::Message;
+
+/// Where a conversation stands; what a checkpoint is made of.
+#[derive(Clone, Debug)]
+pub(crate) struct StepPosition {
+    /// The step's name.
+    pub(crate) step: &'static str,
+    /// Counts the entries into steps of this conversation.
+    pub(crate) visit: u32,
+    /// The state when the step was entered, or why it does not serialise.
+    pub(crate) state: Result<Value, String>,
+    /// Things said in this visit.
+    pub(crate) sends: u32,
+    /// Questions begun in this visit.
+    pub(crate) questions: u32,
+    /// What became of the first of them.
+    pub(crate) first: FirstAnswer,
+    /// Where it waits.
+    pub(crate) waits: Option<Wait>,
+}
+
+impl StepPosition {
+    pub(super) fn entered(step: &'static str, visit: u32, state: Result<Value, String>) -> Self {
+        Self { step, visit, state, sends: 0, questions: 0, first: FirstAnswer::Open, waits: None }
+    }
+
+    /// What is worth a checkpoint of its own in the middle of a turn; `None` while it waits, and
+    /// past the answer to a later question, which no checkpoint holds (guarantee C9).
+    pub(crate) fn midway(&self) -> Option<MidStep> {
+        match (&self.first, self.questions) {
+            _ if self.waits.is_some() => None,
+            (FirstAnswer::Open, 0) => Some(MidStep::Entered),
+            (FirstAnswer::Answered { .. }, 1) => Some(MidStep::Answered),
+            _ => None,
+        }
+    }
+}
+
+/// See [`StepPosition::midway`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MidStep {
+    /// The step was entered and has no answer yet.
+    Entered,
+    /// Its first question was answered.
+    Answered,
+}
+
+/// The first question of a step.
+#[derive(Clone, Debug)]
+pub(crate) enum FirstAnswer {
+    /// Not answered yet.
+    Open,
+    /// Answered by this message, when so much had been said.
+    Answered { message: Arc<Message>, sends: u32, tries: u32 },
+    /// Its wait ended without one.
+    TimedOut,
+}
+
+/// One wait for an answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Wait {
+    /// The question, from 0 in its step.
+    pub(crate) question: u32,
+    /// Answers it refused before.
+    pub(crate) tries: u32,
+    /// Tells this wait from those before it.
+    pub(crate) number: u64,
+    /// When it ends without an answer.
+    pub(super) until: Option<BootInstant>,
+    /// Whether the question itself asked for that end, and goes on with `None`.
+    pub(super) own_end: bool,
+    /// When its watchdog speaks.
+    pub(super) idle_at: Option<BootInstant>,
+}
+
+impl Wait {
+    /// When something is due; to be asked again then.
+    pub(super) fn due_at(&self) -> Option<BootInstant> {
+        self.until.into_iter().chain(self.idle_at).min()
+    }
+}

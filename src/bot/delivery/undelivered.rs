@@ -1,0 +1,74 @@
+//! Replies that their platform did not take: kept, told of, and sent again when somebody says so.
+
+use super::tags::digest;
+use super::undelivered_rows;
+use crate::bot::events::Event;
+use crate::bot::handle::{BotHandle, PostError, unread};
+use crate::bot::runtime::services::Services;
+use crate::content::Content;
+use crate::store::{Authority, CommitError, Expect, Op, RowKey, StoreError};
+use crate::types::ChatKey;
+
+pub use super::undelivered_rows::Undelivered;
+
+/// How long they are kept: as long as the files that they may show.
+const KEPT_MS: u64 = 30 * 24 * 3_600_000;
+pub(super) async fn keep(
+    services: &Services,
+    chat: &ChatKey,
+    id: &str,
+    content: Content,
+    why: String,
+) -> Result<(), CommitError> {
+    let at_ms = services.store.now_ms();
+    let (id, chat) = (id.to_owned(), chat.clone());
+    let kept = Undelivered { id, chat, content, why, at_ms };
+    let row = kept.row();
+    // Strings, numbers and the JSON of a native form always serialise.
+    let value = serde_json::to_vec(&kept).unwrap_or_default();
+    let put = Op::Put { row, value, expect: Expect::Any, ttl_ms: Some(KEPT_MS) };
+    match services.store.commit(Authority::Nobody, vec![put]).await {
+        // A store of the user's own may keep no such rows: the event tells of it all the same.
+        Ok(_) | Err(CommitError::Unsupported { .. } | CommitError::TooLarge { .. }) => {}
+        Err(error) => return Err(error),
+    }
+    let Undelivered { id, chat, why, .. } = kept;
+    services.events.emit(Event::Undelivered { key: chat.to_string(), id, why });
+    Ok(())
+}
+
+impl BotHandle {
+    async fn kept(&self) -> Result<Vec<(RowKey, Undelivered)>, StoreError> {
+        undelivered_rows::all(&*self.services.store).await
+    }
+
+    /// Replies that their platforms did not take within the last 30 days, the oldest first.
+    pub async fn undelivered(&self) -> Result<Vec<Undelivered>, StoreError> {
+        Ok(self.kept().await?.into_iter().map(|(_, kept)| kept).collect())
+    }
+
+    /// Sends one of them again, behind what its chat was told meanwhile; `false` where there is none of that id.
+    pub async fn redeliver(&self, id: &str) -> Result<bool, PostError> {
+        let kept = self.kept().await.map_err(unread)?;
+        let Some((row, kept)) = kept.into_iter().find(|(_, kept)| kept.id == id) else {
+            return Ok(false);
+        };
+        // Under its own id and time: whoever asks twice sends it once.
+        let again = format!("again-{}-{}", kept.at_ms, digest(id));
+        self.post_as(again, &kept.chat, kept.content).await?;
+        let delete = Op::Delete { row, expect: Expect::Any };
+        self.services.store.commit(Authority::Nobody, vec![delete]).await?;
+        Ok(true)
+    }
+
+    /// Forgets one of them; `false` where there is none of that id.
+    pub async fn drop_undelivered(&self, id: &str) -> Result<bool, PostError> {
+        let kept = self.kept().await.map_err(unread)?;
+        let Some((row, _)) = kept.into_iter().find(|(_, kept)| kept.id == id) else {
+            return Ok(false);
+        };
+        let delete = Op::Delete { row, expect: Expect::Any };
+        self.services.store.commit(Authority::Nobody, vec![delete]).await?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,255 @@
+//! Broadcasts: one content to many chats, at a pace, resumed after a crash.
+//!
+//! The chats are rows of a thousand each; a row of its own says how far it is. The replica that leads
+//! `broadcast:KEY` posts to one chat after another, under an id made of the key and the chat's place. It notes
+//! how far it is now and then; whoever goes on after it posts some again, which are known by their ids.
+
+use std::collections::HashSet;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::bell;
+use crate::bot::handle::{BotHandle, PostError, unread};
+use crate::bot::runtime::services::Phase;
+use crate::content::Content;
+use crate::coordinator::Lead;
+use crate::store::{Authority, CommitError, Consistency, Expect, Op, RowKey, Table};
+use crate::types::{ChatKey, hidden};
+
+const ROWS: &str = "botmesh.broadcast/";
+const CHATS: &str = "botmesh.broadcast-chats/";
+/// Chats of one row.
+const CHATS_A_ROW: usize = 1_000;
+/// How long a broadcast is known after it began.
+const KNOWN_MS: u64 = 30 * 24 * 3_600_000;
+/// How many chats a second, unless said otherwise: below what the platforms allow a bot.
+const PER_SECOND: u32 = 20;
+/// After so many chats it is noted how far it is.
+const NOTE_EVERY: u64 = 50;
+/// Broadcasts looked at.
+const PAGE: usize = 256;
+
+/// A broadcast, before it is awaited; see [`BotHandle::broadcast`].
+#[must_use = "a broadcast begins when it is awaited"]
+pub struct Broadcast {
+    pub(crate) handle: BotHandle,
+    pub(crate) key: String,
+    pub(crate) chats: Vec<ChatKey>,
+    pub(crate) content: Content,
+    pub(crate) per_second: u32,
+}
+
+/// How far a broadcast is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Progress {
+    /// Chats that it was posted to, give or take the last fifty.
+    pub posted: u64,
+    /// All of them.
+    pub total: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Row {
+    /// What its list of chats is called: of two that begin under one key, one has no row.
+    list: String,
+    content: Content,
+    per_second: u32,
+    posted: u64,
+    total: u64,
+}
+
+fn row(key: &str) -> RowKey {
+    RowKey::new(Table::Kv, format!("{ROWS}{key}"))
+}
+
+fn chats_of(list: &str, part: u64) -> RowKey {
+    RowKey::new(Table::Kv, format!("{CHATS}{list}/{part:09}"))
+}
+
+fn put(row: RowKey, value: &impl Serialize, expect: Expect) -> Op {
+    // Strings, numbers and the JSON of a native form always serialise.
+    let value = serde_json::to_vec(value).unwrap_or_default();
+    Op::Put { row, value, expect, ttl_ms: Some(KNOWN_MS) }
+}
+
+impl fmt::Debug for Broadcast {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (key, chats) = (&self.key, self.chats.len());
+        f.debug_struct("Broadcast").field("key", key).field("chats", &chats).finish_non_exhaustive()
+    }
+}
+
+impl Broadcast {
+    pub(crate) fn new(
+        handle: BotHandle,
+        key: &str,
+        chats: impl IntoIterator<Item = ChatKey>,
+        content: Content,
+    ) -> Self {
+        let mut known = HashSet::new();
+        let chats = chats.into_iter().filter(|chat| known.insert(chat.clone())).collect();
+        Self { handle, key: key.to_owned(), chats, content, per_second: PER_SECOND }
+    }
+
+    /// To how many chats a second it is posted (default 20).
+    pub fn per_second(mut self, chats: u32) -> Self {
+        self.per_second = chats.max(1);
+        self
+    }
+
+    async fn begin(self) -> Result<(), PostError> {
+        let Self { handle, key, chats, mut content, per_second } = self;
+        let store = &handle.services.store;
+        let channels: HashSet<&str> = chats.iter().map(|chat| chat.channel.as_str()).collect();
+        for channel in channels {
+            content = handle.prepared(channel, content).await?;
+        }
+        for chat in &chats {
+            let invalid = |error: crate::types::NameError| {
+                let (id, why) = (chat.to_string(), error.to_string());
+                PostError::Invalid(crate::provider::DeliverError::Invalid { id, why })
+            };
+            chat.check().map_err(invalid)?;
+        }
+        if store.read(&row(&key), Consistency::Linearizable).await.map_err(unread)?.is_some() {
+            return Ok(());
+        }
+        let list = crate::env::uuid().simple().to_string();
+        for (part, some) in (0..).zip(chats.chunks(CHATS_A_ROW)) {
+            let op = put(chats_of(&list, part), &some, Expect::Any);
+            store.commit(Authority::Nobody, vec![op]).await?;
+        }
+        let total = chats.len() as u64;
+        let begun = Row { list, content, per_second, posted: 0, total };
+        let begun = put(row(&key), &begun, Expect::Absent);
+        match store.commit(Authority::Nobody, vec![begun, bell::ring()]).await {
+            // Begun by somebody else: a key is one broadcast.
+            Ok(_) | Err(CommitError::Superseded { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+impl IntoFuture for Broadcast {
+    type Output = Result<(), PostError>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.begin())
+    }
+}
+
+pub(crate) async fn progress(handle: &BotHandle, key: &str) -> Result<Option<Progress>, PostError> {
+    let found = handle.services.store.read(&row(key), Consistency::Linearizable).await;
+    let found =
+        found.map_err(unread)?.and_then(|row| serde_json::from_slice::<Row>(&row.value).ok());
+    Ok(found.map(|Row { posted, total, .. }| Progress { posted, total }))
+}
+
+/// Goes on with broadcasts that are not done, one task each.
+pub(crate) async fn resume(
+    handle: &BotHandle,
+    casting: &Arc<Mutex<HashSet<String>>>,
+) -> Result<(), PostError> {
+    let mut after = ROWS.to_owned();
+    loop {
+        let page =
+            handle.services.store.scan(Table::Kv, Some(&after), PAGE).await.map_err(unread)?;
+        let last = page.len() < PAGE;
+        for (row, content) in page {
+            let Some(key) = row.key.strip_prefix(ROWS) else { return Ok(()) };
+            let found = serde_json::from_slice::<Row>(&content.value);
+            let goes_on = found.is_ok_and(|found| found.posted < found.total);
+            if goes_on && casting.lock().insert(key.to_owned()) {
+                go_on(handle.clone(), casting.clone(), key.to_owned());
+            }
+            after.clone_from(&row.key);
+        }
+        if last {
+            return Ok(());
+        }
+    }
+}
+
+/// Goes on with one, in a task of its own.
+fn go_on(handle: BotHandle, casting: Arc<Mutex<HashSet<String>>>, key: String) {
+    let tasks = handle.services.tasks.clone();
+    tasks.spawn(async move {
+        let closing = handle.services.reached(Phase::Closing);
+        tokio::select! {
+            biased;
+            () = closing => {}
+            done = cast(&handle, &key) => if let Err(error) = done {
+                tracing::warn!(key, %error, "a broadcast pauses");
+            },
+        }
+        casting.lock().remove(&key);
+    });
+}
+
+/// Posts to one chat after the other, as the one that leads this.
+async fn cast(handle: &BotHandle, key: &str) -> Result<(), PostError> {
+    let services = &handle.services;
+    let lead = services.coordinator.campaign(&format!("broadcast:{key}")).await;
+    let lead = lead.map_err(|error| CommitError::Unavailable { why: error.to_string() })?;
+    let found = services.store.read(&row(key), Consistency::Linearizable).await.map_err(unread)?;
+    let Some(found) = found.and_then(|row| serde_json::from_slice::<Row>(&row.value).ok()) else {
+        return Ok(());
+    };
+    let mut now = found;
+    let pause = Duration::from_secs(1) / now.per_second.max(1);
+    let mut next = services.clock.now();
+    let mut chats: Vec<ChatKey> = Vec::new();
+    while now.posted < now.total {
+        let place = usize::try_from(now.posted).unwrap_or(usize::MAX) % CHATS_A_ROW;
+        if chats.is_empty() || place == 0 {
+            let part = chats_of(&now.list, now.posted / CHATS_A_ROW as u64);
+            let found = services.store.read(&part, Consistency::Linearizable).await;
+            let found = found.map_err(unread)?;
+            chats =
+                found.and_then(|row| serde_json::from_slice(&row.value).ok()).unwrap_or_default();
+        }
+        let Some(chat) = chats.get(place) else { break };
+        services.clock.sleep_until(next).await;
+        next = services.clock.now().max(next) + pause;
+        match handle
+            .post_as(format!("broadcast-{}-{key}", now.posted), chat, now.content.clone())
+            .await
+        {
+            Ok(()) => {}
+            // A chat that has no room for one more message is left out.
+            Err(error @ PostError::Commit(CommitError::TooLarge { .. })) => {
+                leave_out(chat, key, &error);
+            }
+            Err(error @ PostError::Commit(_)) => return Err(error),
+            Err(error) => leave_out(chat, key, &error),
+        }
+        now.posted += 1;
+        if now.posted.is_multiple_of(NOTE_EVERY) || now.posted == now.total {
+            note(handle, &lead, key, &now).await?;
+        }
+    }
+    Ok(())
+}
+
+fn leave_out(chat: &ChatKey, key: &str, error: &PostError) {
+    tracing::error!(chat = %hidden(&chat.to_string()), key, %error, "a broadcast leaves a chat out");
+}
+
+/// Notes how far it is, in the name of the one that leads it.
+async fn note(handle: &BotHandle, lead: &Lead, key: &str, now: &Row) -> Result<(), PostError> {
+    let store = &handle.services.store;
+    let mut ops = vec![put(row(key), now, Expect::Any)];
+    if now.posted.is_multiple_of(CHATS_A_ROW as u64) || now.posted == now.total {
+        let part = (now.posted - 1) / CHATS_A_ROW as u64;
+        ops.push(Op::Delete { row: chats_of(&now.list, part), expect: Expect::Any });
+    }
+    store.commit(Authority::Lead(lead), ops).await?;
+    Ok(())
+}

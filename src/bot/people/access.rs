@@ -1,0 +1,178 @@
+//! Who may talk to a bot, and how much.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::bot::delivery::tags::digest;
+use crate::clock::BootInstant;
+use crate::content::Content;
+use crate::store::{RowKey, Table, user_key};
+use crate::types::ChatKey;
+
+/// People whose messages are counted; past it those are forgotten whose time is over.
+const COUNTED_MAX: usize = 100_000;
+
+/// Who may talk to a bot, and how much: see [`BotBuilder::access`](crate::bot::builder::BotBuilder::access).
+/// A person is the participant of a group, or whom a chat is with.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    only: Option<HashSet<String>>,
+    limit: Option<(u32, Duration)>,
+    pub(crate) on_refusal: Option<Content>,
+    pub(crate) on_limit: Option<Content>,
+}
+
+impl Access {
+    /// Everybody, but for those that [`BotHandle::block`](crate::bot::handle::BotHandle::block) names.
+    pub fn everybody() -> Self {
+        Self::default()
+    }
+
+    /// These people, and those that [`BotHandle::allow`](crate::bot::handle::BotHandle::allow) names.
+    pub fn only(people: impl IntoIterator<Item = ChatKey>) -> Self {
+        let people = people.into_iter().map(|person| user_key(&person)).collect();
+        Self { only: Some(people), ..Self::default() }
+    }
+
+    /// So many messages of one person within this time, as each replica counts them. What is more is not
+    /// handled.
+    #[must_use]
+    pub fn limit(mut self, messages: u32, within: Duration) -> Self {
+        self.limit = Some((messages, within));
+        self
+    }
+
+    /// What people are told who may not talk to the bot; nothing by default.
+    #[must_use]
+    pub fn say_on_refusal(mut self, content: impl Into<Content>) -> Self {
+        self.on_refusal = Some(content.into());
+        self
+    }
+
+    /// What people are told, once each time, who write more than the limit; nothing by default.
+    #[must_use]
+    pub fn say_on_limit(mut self, content: impl Into<Content>) -> Self {
+        self.on_limit = Some(content.into());
+        self
+    }
+}
+
+/// What was decided about a person at run time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Listed {
+    Allowed,
+    Blocked,
+}
+
+impl Listed {
+    pub(crate) fn as_bytes(self) -> &'static [u8] {
+        match self {
+            Self::Allowed => b"allowed",
+            Self::Blocked => b"blocked",
+        }
+    }
+
+    pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
+        [Self::Allowed, Self::Blocked].into_iter().find(|one| one.as_bytes() == bytes)
+    }
+}
+
+/// Where that is kept.
+pub(crate) fn row(person: &ChatKey) -> RowKey {
+    RowKey::new(Table::Kv, format!("botmesh.access/{}", digest(&user_key(person))))
+}
+
+/// What becomes of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Judged {
+    Admitted,
+    /// Its writer may not talk to the bot.
+    Refused,
+    /// There were too many; whether it is the first that is one.
+    Limited {
+        first: bool,
+    },
+}
+
+struct Counted {
+    since: BootInstant,
+    messages: u32,
+}
+
+/// Keeps to an [`Access`].
+pub(crate) struct Gate {
+    pub(crate) access: Access,
+    // Held for one addition.
+    counted: Mutex<People>,
+}
+
+struct People {
+    by_name: HashMap<String, Counted>,
+    /// Those whose time is over are looked for once there are so many.
+    sweep_at: usize,
+}
+
+impl Gate {
+    pub(crate) fn new(access: Access) -> Self {
+        let people = People { by_name: HashMap::new(), sweep_at: COUNTED_MAX };
+        Self { access, counted: Mutex::new(people) }
+    }
+
+    /// Judges a message of somebody; one that is new at that instant counts.
+    pub(crate) fn judge(
+        &self,
+        chat: &ChatKey,
+        listed: Option<Listed>,
+        new_at: Option<BootInstant>,
+    ) -> Judged {
+        let person = user_key(chat);
+        let named = || self.access.only.as_ref().is_none_or(|only| only.contains(&person));
+        if !listed.map_or_else(named, |listed| listed == Listed::Allowed) {
+            return Judged::Refused;
+        }
+        let Some(((max, within), now)) = self.access.limit.zip(new_at) else {
+            return Judged::Admitted;
+        };
+        let People { by_name: counted, sweep_at } = &mut *self.counted.lock();
+        if counted.len() >= *sweep_at {
+            counted.retain(|_, one| now - one.since < within);
+            // Many may be left: not again for each message.
+            *sweep_at = COUNTED_MAX.max(counted.len() * 2);
+        }
+        let new = || Counted { since: now, messages: 0 };
+        let one = counted.entry(person).or_insert_with(new);
+        if now - one.since >= within {
+            *one = new();
+        }
+        one.messages = one.messages.saturating_add(1);
+        match one.messages > max {
+            true => Judged::Limited { first: one.messages == max + 1 },
+            false => Judged::Admitted,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn o9_a_person_is_one_in_all_chats_and_counted_anew_when_the_time_is_over() {
+        let (ann, bob) = (ChatKey::new("x", "ann"), ChatKey::new("x", "bob"));
+        let in_group = ChatKey::new("x", "group").participant("ann");
+        let access = Access::only([ann.clone()]).limit(2, Duration::from_secs(10));
+        let gate = Gate::new(access);
+        let at = |seconds| Some(BootInstant::from_boot(Duration::from_secs(seconds)));
+        assert_eq!(gate.judge(&bob, None, at(0)), Judged::Refused);
+        assert_eq!(gate.judge(&bob, Some(Listed::Allowed), at(0)), Judged::Admitted);
+        assert_eq!(gate.judge(&ann, Some(Listed::Blocked), at(0)), Judged::Refused);
+        assert_eq!(gate.judge(&ann, None, at(0)), Judged::Admitted);
+        assert_eq!(gate.judge(&in_group, None, at(1)), Judged::Admitted);
+        assert_eq!(gate.judge(&ann, None, at(2)), Judged::Limited { first: true });
+        assert_eq!(gate.judge(&ann, None, at(9)), Judged::Limited { first: false });
+        assert_eq!(gate.judge(&ann, None, at(10)), Judged::Admitted);
+        assert_eq!(gate.judge(&bob, None, None), Judged::Refused, "at each attempt");
+    }
+}

@@ -1,0 +1,147 @@
+//! Gives a message to a replica that knows its conversation.
+//!
+//! Problem: while a bot is upgraded replica by replica, a conversation may be at a step, or in a flow, that
+//! only the other version has. A replica that does not know it would end it, though another could go on.
+//! Idea: the message, with which nothing was done yet, goes to the replicas one after another, the youngest
+//! first, for in an upgrade that is the newest. Who has looked is noted.
+//! Where nobody knows it, the replica that had the chat last may have known: if it is gone, and was younger
+//! than one of those who looked, it may be about to come back. The message waits for that, for a bounded time.
+//!
+//! Without durability a message is in the memory of the replica that got it, and stays there.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::state::{OpenConversation, TurnRun};
+use crate::bot::context::Ctx;
+use crate::bot::delivery::tags::digest;
+use crate::bot::error::RuntimeError;
+use crate::bot::events::Interruption;
+use crate::bot::handover::{Fallback, Interrupted};
+use crate::bot::runtime::live_chats::Held;
+use crate::bot::runtime::services::Phase;
+use crate::store::{Consistency, Expect, Op, RowKey, Table};
+use crate::types::{Incarnation, TicketId};
+
+/// How long a message waits for a replica that knows its conversation.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// How often it looks for one that has come.
+const LOOK: Duration = Duration::from_millis(200);
+/// How long the note of who has looked is kept.
+const NOTED_MS: u64 = 10 * 60 * 1_000;
+
+/// Who has looked at a message.
+#[derive(Debug, Serialize, Deserialize)]
+struct Looked {
+    ticket: TicketId,
+    /// Who had the chat before.
+    before: Option<Incarnation>,
+    by: Vec<Incarnation>,
+    waited_ms: u64,
+}
+
+impl Looked {
+    /// Whether somebody who knows it may come back: whoever had it is younger than one who does not know it.
+    fn may_come(&self) -> bool {
+        self.before.is_some_and(|before| self.by.iter().any(|looked| *looked < before))
+    }
+}
+
+/// Where a message is.
+pub(crate) enum Given {
+    /// With another replica, or lost with the turn.
+    Away,
+    /// Still here: nobody else knows its conversation. Whether it waited for somebody.
+    Here { waited: bool },
+}
+
+impl TurnRun {
+    /// What the message meets, where it is this replica's to decide about that; `None` where the message is
+    /// dealt with.
+    pub(crate) async fn for_here(
+        &self,
+        found: OpenConversation,
+        ctx: &Ctx,
+        held: &mut Held,
+    ) -> Option<OpenConversation> {
+        let lost = match &found {
+            OpenConversation::Nothing | OpenConversation::Memory(_) => return Some(found),
+            OpenConversation::Garbage(_) => ("?".to_owned(), Interruption::Undecodable),
+            OpenConversation::Stored(checkpoint) => match self.revive(checkpoint, ctx) {
+                Err((reason, _)) if checkpoint.stub.is_none() => (checkpoint.flow.clone(), reason),
+                _ => return Some(found),
+            },
+        };
+        let waited = match self.give_on().await {
+            Ok(Given::Away) => return None,
+            Ok(Given::Here { waited }) => waited,
+            Err(error) => {
+                self.failed(error).await;
+                return None;
+            }
+        };
+        if !waited || !matches!(self.runtime.handover.fallback, Fallback::Drop) {
+            return Some(found);
+        }
+        // Who was kept waiting is told, and does not hear an answer to something else.
+        let (name, reason) = lost;
+        let lost = Interrupted { name, reason, step: None, state: None, initial: None };
+        let end = self.notify(lost, ctx).await;
+        self.finish(end, held).await;
+        None
+    }
+
+    /// Gives the message to another replica, where one has not looked at it yet.
+    pub(crate) async fn give_on(&self) -> Result<Given, RuntimeError> {
+        let (turn, coordinator) = (self.scope.turn(), &self.runtime.coordinator);
+        if self.scope.journaled().is_none() || !self.runtime.fenced_store {
+            return Ok(Given::Here { waited: false });
+        }
+        let row = RowKey::new(Table::Kv, format!("botmesh.looked/{}", digest(&self.chat())));
+        let mut looked = self.looked(&row).await?;
+        looked.by.push(turn.incarnation());
+        loop {
+            let others = coordinator.others();
+            if let Some(next) = others.into_iter().find(|other| !looked.by.contains(other)) {
+                self.note(&row, &looked).await?;
+                if coordinator.reassign(turn, next).await || turn.check().is_err() {
+                    tracing::debug!(chat = %self.scope.shown(), to = %next, "another may know it");
+                    return Ok(Given::Away);
+                }
+                looked.by.push(next); // It ended meanwhile.
+                continue;
+            }
+            let waited = Duration::from_millis(looked.waited_ms);
+            if !looked.may_come() || waited >= PATIENCE {
+                return Ok(Given::Here { waited: looked.waited_ms > 0 });
+            }
+            let began = self.runtime.clock.now();
+            tokio::select! {
+                biased;
+                _ = turn.lost() => return Ok(Given::Away),
+                // Whoever has it next begins again.
+                () = self.runtime.reached(Phase::Closing) => return Ok(Given::Away),
+                () = self.runtime.clock.sleep_until(began + LOOK) => {}
+            }
+            looked.waited_ms += (self.runtime.clock.now() - began).as_millis() as u64;
+        }
+    }
+
+    async fn looked(&self, row: &RowKey) -> Result<Looked, RuntimeError> {
+        let turn = self.scope.turn();
+        let stored = self.runtime.store.read(row, Consistency::Under(turn)).await;
+        let stored = stored.map_err(|source| RuntimeError::Store { chat: self.chat(), source })?;
+        let stored = stored.and_then(|row| serde_json::from_slice::<Looked>(&row.value).ok());
+        let (ticket, before) = (turn.ticket(), turn.previous_holder());
+        let new = || Looked { ticket, before, by: Vec::new(), waited_ms: 0 };
+        Ok(stored.filter(|looked| looked.ticket == ticket).unwrap_or_else(new))
+    }
+
+    async fn note(&self, row: &RowKey, looked: &Looked) -> Result<(), RuntimeError> {
+        let value = serde_json::json!(looked).to_string().into_bytes();
+        let (row, expect, ttl_ms) = (row.clone(), Expect::Any, Some(NOTED_MS));
+        let written = self.written(vec![Op::Put { row, value, expect, ttl_ms }]).await;
+        written.map(drop).map_err(|source| RuntimeError::Commit { chat: self.chat(), source })
+    }
+}

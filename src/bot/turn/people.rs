@@ -1,0 +1,178 @@
+//! Who talks here: people who may not, people who talk to a person, and what is remembered of it.
+
+use std::time::SystemTime;
+
+use super::scope::{Cause, Scope};
+use super::state::{End, OpenConversation, TurnRun};
+use crate::bot::context::Ctx;
+use crate::bot::delivery::send_state::Sender;
+use crate::bot::error::{ReplyError, RuntimeError};
+use crate::bot::handle::{BotHandle, PostError};
+use crate::bot::outreach::reminders;
+use crate::bot::people::access::{Judged, Listed};
+use crate::bot::people::admin::PeopleError;
+use crate::bot::people::history::Speaker;
+use crate::bot::people::{access, history, personal_data, taken_over};
+use crate::bot::route::{Routed, holds};
+use crate::bot::runtime::live_chats::Held;
+use crate::content::Content;
+use crate::provider::room;
+use crate::store::{Authority, CommitError, Consistency, Expect, Op, RowKey, StoreError};
+
+impl Scope {
+    /// Gives the chat to a person, with the commit that ends the turn: what fails before has not done it.
+    pub(crate) async fn give_to_person(&self) -> Result<(), PeopleError> {
+        let handle = BotHandle { services: self.services().clone() };
+        if !self.services().people.person || !self.services().fenced_store {
+            return handle.hand_to_person(self.chat()).await;
+        }
+        let (row, value) = (taken_over(self.chat()), b"1".to_vec());
+        self.write_at_end(Op::Put { row, value, expect: Expect::Any, ttl_ms: None });
+        Ok(())
+    }
+
+    /// Sets a reminder of this chat, or cancels it, under the turn.
+    pub(crate) async fn set_reminder(
+        &self,
+        key: &str,
+        what: Option<(SystemTime, Content)>,
+    ) -> Result<(), PostError> {
+        let handle = BotHandle { services: self.services().clone() };
+        let reminder = match what {
+            None => None,
+            Some((at, content)) => {
+                let content = handle.prepared(&self.chat().channel, content).await?;
+                Some((reminders::due_ms(at), self.chat(), content))
+            }
+        };
+        reminders::set(&handle, self.authority(), key, reminder).await.map(drop)
+    }
+}
+
+impl TurnRun {
+    /// A row about this chat or its user, as this node knows it.
+    async fn noted(&self, row: &RowKey) -> Result<Option<Vec<u8>>, RuntimeError> {
+        let found = self.runtime.store.read(row, Consistency::Local).await;
+        let found = found.map_err(|source| self.unread(source))?;
+        Ok(found.map(|row| row.value))
+    }
+
+    fn unread(&self, source: StoreError) -> RuntimeError {
+        RuntimeError::Store { chat: self.chat(), source }
+    }
+
+    /// Whether this person may talk to the bot now. One who may not is told so, where there is a text for it.
+    pub(crate) async fn is_admitted(&self) -> Result<bool, End> {
+        let Some(gate) = &self.runtime.gate else { return Ok(true) };
+        let listed = self.noted(&access::row(self.scope.chat())).await.map_err(End::Failed)?;
+        let listed = listed.and_then(|listed| Listed::read(&listed));
+        // A message counts once, however often it is tried.
+        let now = (self.attempt == 1).then(|| self.runtime.clock.now());
+        let judged = gate.judge(self.scope.chat(), listed, now);
+        let told = match judged {
+            Judged::Admitted => return Ok(true),
+            Judged::Refused => &gate.access.on_refusal,
+            Judged::Limited { first: true } => &gate.access.on_limit,
+            Judged::Limited { first: false } => &None,
+        };
+        tracing::debug!(chat = %self.scope.chat(), ?judged, "a message is not handled");
+        if let Some(told) = told {
+            self.say_as("access", told.clone()).await.map_err(End::Failed)?;
+        }
+        Ok(false)
+    }
+
+    async fn say_as(&self, what: &str, content: Content) -> Result<(), RuntimeError> {
+        let id = format!("{}/{}/{what}", self.scope.chat(), self.scope.origin());
+        let said: Result<(), ReplyError> = self.scope.send(id.clone(), content).await;
+        said.map_err(|source| RuntimeError::Send { chat: self.chat(), id, source })
+    }
+
+    /// Who gets what is said in this chat while a person talks there.
+    pub(crate) async fn with_person(&self) -> Result<Option<&Routed>, End> {
+        let Some(routed) = self.runtime.routes.with_person() else { return Ok(None) };
+        let taken = self.noted(&taken_over(self.scope.chat())).await.map_err(End::Failed)?;
+        Ok(taken.map(|_| routed))
+    }
+
+    /// Hands on what is said to a person. A conversation waits as it is.
+    pub(crate) async fn to_person(
+        &self,
+        found: OpenConversation,
+        routed: &Routed,
+        ctx: &mut Ctx,
+        held: &mut Held,
+    ) -> End {
+        if let Err(end) = self.run_handler(routed, ctx).await {
+            if let (OpenConversation::Memory(live), End::Failed(_)) = (found, &end) {
+                self.put(held, live);
+            }
+            return end;
+        }
+        match ctx.take_entering() {
+            Some(entering) => self.enter(entering, ctx).await,
+            None => End::Stopped(found.into_live().map(Box::new)),
+        }
+    }
+
+    /// Notes what the user said.
+    pub(crate) fn remember_user(&self, ctx: &Ctx) {
+        if self.scope.cause() == Cause::Journaled || self.scope.cause() == Cause::Message {
+            let kind = || holds(&ctx.heard()).map(|kind| format!("[{kind}]")).unwrap_or_default();
+            match ctx.text().trim() {
+                "" => self.scope.remember(Speaker::User, &kind()),
+                text => self.scope.remember(Speaker::User, text),
+            }
+        }
+    }
+
+    /// The write of what was said in this turn; `None` where nothing is to be written with the turn's end.
+    pub(crate) async fn remembered(&self) -> Result<Option<Op>, RuntimeError> {
+        let new = self.scope.take_remembered();
+        if new.is_empty() {
+            return Ok(None);
+        }
+        let (chat, max) = (self.scope.chat(), self.runtime.people.history);
+        // Only this chat's turns write it, and this node has applied what the last one wrote.
+        let how = match self.runtime.fenced_store {
+            true => Consistency::Under(self.scope.turn()),
+            false => Consistency::Linearizable,
+        };
+        let known = self.runtime.store.read(&history::row(chat), how).await;
+        let known = known.map_err(|source| self.unread(source))?;
+        let known = known.map(|row| history::read(&row.value)).unwrap_or_default();
+        let write = history::add(chat, known, new, max);
+        if self.runtime.fenced_store {
+            return Ok(Some(write));
+        }
+        // This store does one thing at a time.
+        let written = self.runtime.store.commit(Authority::Nobody, vec![write]).await;
+        let failed = |source| RuntimeError::Commit { chat: self.chat(), source };
+        written.map(|_| None).map_err(failed)
+    }
+
+    /// Deletes all that is kept of this chat, and its conversation with it.
+    pub(crate) async fn forget(&self, held: &mut Held) {
+        drop(held.take());
+        match personal_data::deletion(&*self.runtime.store, self.scope.chat()).await {
+            Ok(ops) => self.end_with(ops).await,
+            Err(source) => self.failed(self.unread(source)).await,
+        }
+    }
+
+    /// Ends the turn of a message that is the bot's own, with these.
+    pub(crate) async fn end_with(&self, mut ops: Vec<Op>) {
+        let turn = self.scope.turn();
+        ops.push(Op::Acknowledge(turn.ticket()));
+        // It is journaled, so it is this commit that ends its turn.
+        ops.push(self.ending().unwrap_or(Op::Release(turn.ticket())));
+        let written: Result<_, CommitError> = self.written(ops).await;
+        match written {
+            Ok(_) => {
+                turn.mark_released();
+                Sender::ready(&self.runtime.services, room(self.scope.chat()));
+            }
+            Err(error) => self.refused(error),
+        }
+    }
+}

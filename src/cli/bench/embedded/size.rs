@@ -1,0 +1,127 @@
+//! What a group costs that has met many chats: `botmesh bench size`.
+//!
+//! Each chat says one word through a webhook's provider and gets one answer, which stays listed. Then a follower
+//! in a process of its own does what operators ask of a node, and the clock and the kernel say what it took.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+use super::cluster::{Cluster, Who};
+use super::{Fault, load, process};
+use crate::bot::{Bot, Coordination, Ctx, Route};
+use crate::cli::bench::args::SizeArgs;
+use crate::cli::bench::report::Report;
+use crate::cli::output::with_progress;
+use crate::coordinator::CoordinatorOptions;
+use crate::provider::webhook::WebhookProvider;
+use crate::raft;
+use crate::store::GroupStore;
+use crate::tls::Mode;
+use crate::types::{ChatKey, Message, Prefix};
+
+/// Messages of one delivery.
+const AT_ONCE: u32 = 250;
+/// Messages that are delivered and not handled yet.
+const UNDER_WAY: u32 = 4 * AT_ONCE;
+/// How long the bot may take for those.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// What an open console asks for, once a second.
+const CONSOLE: [&str; 3] = ["/cluster/status", "/console/state?after=0", "/bot/dead"];
+
+/// Measures.
+pub(crate) async fn run(program: &Path, tls: Mode, args: &SizeArgs) -> Result<Report, Fault> {
+    let SizeArgs { chats, seconds, .. } = *args;
+    let length = Duration::from_secs(seconds.into());
+    let mut report =
+        Report::new(format!("botmesh bench size --chats {chats} --seconds {seconds}"), 1);
+    let mut cluster = Cluster::start(program, tls).await?;
+    idle(&cluster, "empty", &[], seconds, &mut report).await?;
+    idle(&cluster, "empty_with_console", &CONSOLE, seconds, &mut report).await?;
+
+    report.add("fill", "s", timed("chats talk", fill(&cluster, chats)).await?);
+    with_progress(|| "save points".to_owned(), cluster.saved()).await;
+    idle(&cluster, "filled", &[], seconds, &mut report).await?;
+
+    cluster.lead(Who::Here).await?;
+    let (client, file) = (cluster.client()?, cluster.dir().join("backup"));
+    let ((), grants) = load::grants_during(&cluster, sleep(length)).await?;
+    report.add("ticket_to_grant", "ms", grants);
+    let backup = timed("a backup", client.download("/cluster/backup", &file));
+    let (took, grants) = load::grants_during(&cluster, backup).await?;
+    report.add("ticket_to_grant_during_backup", "ms", grants);
+    report.add("backup", "s", took?);
+    report.add("backup_file", "MiB", vec![file.metadata()?.len() as f64 / f64::from(1 << 20)]);
+
+    report.add("restart", "s", timed("a restart", cluster.restart()).await?);
+    report.add("rss_restarted", "MiB", cluster.resident_mib()?[..1].to_vec());
+    report.add(
+        "snapshot",
+        "s",
+        timed("a snapshot", client.change("/cluster/snapshot", json!({}))).await?,
+    );
+    report.add("join", "s", timed("a join", cluster.add()).await?);
+
+    cluster.stop().await;
+    // The node is never started, so nobody dials its address.
+    let (dir, first) = (cluster.dir().join("restored"), ("n1", "127.0.0.1:9101"));
+    report.add("restore", "s", timed("a restore", raft::restore(&file, &dir, first)).await?);
+    Ok(report)
+}
+
+/// The seconds it took, as the one sample of a figure.
+async fn timed<T, E>(what: &str, work: impl Future<Output = Result<T, E>>) -> Result<Vec<f64>, E> {
+    let began = Instant::now();
+    with_progress(|| what.to_owned(), work).await?;
+    Ok(vec![began.elapsed().as_secs_f64()])
+}
+
+/// Processor time and memory of a follower that is asked for nothing but these paths.
+async fn idle(
+    cluster: &Cluster,
+    name: &str,
+    paths: &[&str],
+    seconds: u32,
+    report: &mut Report,
+) -> Result<(), Fault> {
+    let (client, pid) = (cluster.client()?, cluster.pids().next().ok_or("no other node")?);
+    let (began, before) = (Instant::now(), process::time_us(pid)?);
+    for _ in 0..seconds {
+        for path in paths {
+            client.get(path).await?;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+    let share = (process::time_us(pid)? - before) / began.elapsed().as_micros() as f64;
+    report.add(format!("cpu_{name}"), "% of a core", vec![share * 100.0]);
+    report.add(format!("rss_{name}"), "MiB", vec![process::resident_mib(pid)?]);
+    Ok(())
+}
+
+async fn fill(cluster: &Cluster, chats: u32) -> Result<(), Fault> {
+    let store = GroupStore::new(cluster.group(), Prefix::new("size")?);
+    let coordination = Coordination::new(store.coordinator(CoordinatorOptions::default()));
+    let room = Arc::new(Semaphore::new(UNDER_WAY as usize));
+    let handled = room.clone();
+    let bot = Bot::builder().on(Route::Any, async move |ctx: &mut Ctx| {
+        ctx.reply("Hello! What would you like to eat today?").await?;
+        handled.add_permits(1);
+        Ok(())
+    });
+    let bot = bot.provider(WebhookProvider::new("web")).store(store).coordination(coordination);
+    let bot = bot.build().await?;
+    bot.start().await?;
+    let message =
+        |n| Message::text(format!("m-{n}"), ChatKey::new("web", format!("user-{n}")), "hello");
+    for first in (0..chats).step_by(AT_ONCE as usize) {
+        let count = AT_ONCE.min(chats - first);
+        timeout(PATIENCE, room.acquire_many(count)).await??.forget();
+        bot.link().deliver((first..first + count).map(message).collect()).await?;
+    }
+    timeout(PATIENCE, room.acquire_many(UNDER_WAY)).await??.forget();
+    Ok(bot.stop().await?)
+}

@@ -1,0 +1,226 @@
+//! `botmesh doctor`: what of this machine a node would suffer from, each with the way out.
+
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use serde_json::json;
+
+use super::client::{Client, pretty};
+use super::failure::Failure;
+use super::node_args::CallArgs;
+use super::output::say;
+use crate::config::{HostPort, Settings};
+use crate::http::descriptors;
+
+/// Synced writes that are timed.
+const WRITES: usize = 32;
+/// A commit waits for two disks; from this on users notice.
+const SYNC_SLOW: Duration = Duration::from_millis(10);
+/// Connections, files and threads of a small bot.
+const DESCRIPTORS: usize = 4_096;
+/// Clocks say when jobs and reminders are due.
+const CLOCK_OFF: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Good,
+    /// It works, and worse than it could.
+    Poor,
+    Bad,
+}
+
+struct Finding {
+    what: &'static str,
+    verdict: Verdict,
+    said: String,
+}
+
+fn finding(what: &'static str, verdict: Verdict, said: impl Into<String>) -> Finding {
+    Finding { what, verdict, said: said.into() }
+}
+
+/// Looks at everything; an error where something is bad.
+pub(crate) async fn doctor(settings: &Settings, args: &CallArgs) -> Result<String, Failure> {
+    let mut found = vec![disk(&settings.dir), room(settings), files()];
+    let client = Client::new(settings);
+    let status = match &client {
+        Ok(client) => client.status().await,
+        Err(_) => Err(Failure::NoAnswer("there is no secret here".to_owned())),
+    };
+    match (client, status) {
+        (Ok(client), Ok((status, _))) => {
+            found.push(finding(
+                "node",
+                Verdict::Good,
+                format!("{} answers at {}", status.name, settings.cluster),
+            ));
+            for node in status.nodes.iter().filter(|node| Some(node.id) != status.node_id) {
+                found.push(match node.reachable {
+                    true => finding("peer", Verdict::Good, format!("{} is reached at {}", node.name, node.address)),
+                    false => finding("peer", Verdict::Bad, format!(
+                        "{} is not reached at {}: start it, open the port, or correct its --advertise",
+                        node.name, node.address
+                    )),
+                });
+                found.extend(clock(&client, &node.name, &node.address).await);
+            }
+        }
+        (_, Err(why)) => {
+            found.push(finding(
+                "node",
+                Verdict::Poor,
+                format!("no node runs here that can be asked ({why})"),
+            ));
+            found.push(port("cluster", &settings.cluster));
+            found.push(port("public", &settings.public));
+        }
+        (Err(why), Ok(_)) => return Err(why),
+    }
+    let bad = found.iter().filter(|one| one.verdict == Verdict::Bad).count();
+    let shown = if args.json { as_json(&found) } else { as_text(&found) };
+    if bad == 0 {
+        return Ok(shown);
+    }
+    say(shown.trim_end());
+    Err(Failure::Other(format!("{bad} of {} findings are bad", found.len())))
+}
+
+fn as_text(found: &[Finding]) -> String {
+    let line = |one: &Finding| {
+        let verdict = match one.verdict {
+            Verdict::Good => "good",
+            Verdict::Poor => "poor",
+            Verdict::Bad => "BAD ",
+        };
+        format!("{verdict}  {:<7}  {}\n", one.what, one.said)
+    };
+    found.iter().map(line).collect()
+}
+
+fn as_json(found: &[Finding]) -> String {
+    let found = found.iter().map(|one| {
+        let verdict = format!("{:?}", one.verdict).to_lowercase();
+        json!({ "what": one.what, "verdict": verdict, "said": one.said })
+    });
+    pretty(&json!({ "findings": found.collect::<Vec<_>>() }))
+}
+
+/// The directory, or what is there of the way to it.
+fn existing(dir: &Path) -> &Path {
+    let there = dir.ancestors().find(|path| path.is_dir());
+    there.unwrap_or(Path::new("."))
+}
+
+/// How long a synced write takes.
+fn disk(dir: &Path) -> Finding {
+    let path = existing(dir).join(format!(".botmesh-doctor-{}", std::process::id()));
+    let timed = || -> std::io::Result<Vec<Duration>> {
+        let mut file = File::create(&path)?;
+        file.write_all(&[0; 4096 * WRITES])?;
+        file.sync_all()?;
+        let mut times = Vec::new();
+        for n in 0..WRITES {
+            let began = Instant::now();
+            file.write_all_at(&[1; 4096], (n * 4096) as u64)?;
+            file.sync_data()?;
+            times.push(began.elapsed());
+        }
+        times.sort_unstable();
+        Ok(times)
+    };
+    let times = timed();
+    // It was made a moment ago, or could not be.
+    let _ = std::fs::remove_file(&path);
+    let at = existing(dir).display();
+    match times {
+        Err(error) => finding(
+            "disk",
+            Verdict::Bad,
+            format!("{at} cannot be written: {error}; give another --dir"),
+        ),
+        Ok(times) => {
+            let (middle, worst) = (times[WRITES / 2], times[WRITES - 1]);
+            let said = format!("a synced write in {at} takes {middle:.1?}, at worst {worst:.1?}");
+            match middle < SYNC_SLOW {
+                true => finding("disk", Verdict::Good, said),
+                false => finding(
+                    "disk",
+                    Verdict::Poor,
+                    format!("{said}; each message waits for it, so put --dir on a faster disk"),
+                ),
+            }
+        }
+    }
+}
+
+/// Free space against what a node wants to keep.
+fn room(settings: &Settings) -> Finding {
+    let at = existing(&settings.dir);
+    let free = match rustix::fs::statvfs(at) {
+        Ok(found) => found.f_bavail.saturating_mul(found.f_frsize),
+        Err(error) => return finding("space", Verdict::Poor, format!("{}: {error}", at.display())),
+    };
+    let mib = |bytes: u64| format!("{} MiB", bytes >> 20);
+    let low = settings.disk_low_water;
+    let said = format!("{} are free in {}", mib(free), at.display());
+    match free {
+        free if free < low => finding(
+            "space",
+            Verdict::Bad,
+            format!(
+                "{said}, and below {} a node takes nothing: make room, or lower --disk-low-water",
+                mib(low)
+            ),
+        ),
+        free if free < low.saturating_mul(4) => finding(
+            "space",
+            Verdict::Poor,
+            format!("{said}; below {} a node takes nothing", mib(low)),
+        ),
+        _ => finding("space", Verdict::Good, said),
+    }
+}
+
+fn files() -> Finding {
+    let limit = descriptors::limit();
+    let said = format!("{limit} files and connections may be open");
+    match limit >= DESCRIPTORS {
+        true => finding("limits", Verdict::Good, said),
+        false => finding(
+            "limits",
+            Verdict::Poor,
+            format!("{said}; raise it (ulimit -n, LimitNOFILE=) to 65536"),
+        ),
+    }
+}
+
+fn port(name: &'static str, address: &HostPort) -> Finding {
+    match std::net::TcpListener::bind((address.host.as_str(), address.port)) {
+        Ok(_) => finding("port", Verdict::Good, format!("{name} listener {address}: free")),
+        Err(error) => finding(
+            "port",
+            Verdict::Bad,
+            format!("{name} listener {address}: {error}; give another --{name}"),
+        ),
+    }
+}
+
+/// How far another node's clock is from this one's; nothing where it does not say.
+async fn clock(client: &Client, name: &str, address: &str) -> Option<Finding> {
+    let there = client.time_at(address).await?;
+    let here = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
+    let off = here.abs_diff(there);
+    // It is told in whole seconds.
+    let said = format!("{name}'s is {} s off this one", off.as_secs());
+    Some(match off <= CLOCK_OFF {
+        true => finding("clock", Verdict::Good, said),
+        false => finding(
+            "clock",
+            Verdict::Poor,
+            format!("{said}; jobs and reminders go by it, so run chrony or systemd-timesyncd"),
+        ),
+    })
+}

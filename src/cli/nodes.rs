@@ -1,0 +1,166 @@
+//! Verbs that prepare a node for what is to be done with it: hand on its work, write a snapshot, take a dead one's place.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::client::{Client, find, pretty};
+use super::failure::Failure;
+use super::node_args::CallArgs;
+use super::output::with_progress;
+use crate::config::Settings;
+
+/// Between two questions.
+const AGAIN: Duration = Duration::from_millis(100);
+
+/// `drain`.
+#[derive(Debug, Args)]
+pub(crate) struct DrainArgs {
+    /// Which node, by id or name; the one that is asked where not given
+    #[arg(value_name = "NODE")]
+    node: Option<String>,
+    /// Take it back: the node works as ever
+    #[arg(long, conflicts_with_all = ["notice", "wait"])]
+    undo: bool,
+    /// How long it still takes messages, for load balancers to notice that it is not ready
+    #[arg(long, value_name = "TIME", default_value = "2s")]
+    notice: String,
+    /// How long to wait until it may be stopped
+    #[arg(long, value_name = "TIME", default_value = "60s")]
+    wait: String,
+    #[command(flatten)]
+    pub(crate) call: CallArgs,
+}
+
+/// `replace`.
+#[derive(Debug, Args)]
+pub(crate) struct ReplaceArgs {
+    /// The dead node, by id or name
+    #[arg(value_name = "OLD")]
+    old: String,
+    /// Who takes its place, by id or name; the only member without a vote where not given
+    #[arg(value_name = "NEW")]
+    new: Option<String>,
+    /// Wait this long for the new node to join and catch up
+    #[arg(long, value_name = "TIME", default_value = "0s")]
+    wait: String,
+    #[command(flatten)]
+    pub(crate) call: CallArgs,
+}
+
+fn time(flag: &str, text: &str) -> Result<Duration, Failure> {
+    humantime::parse_duration(text)
+        .map_err(|error| Failure::Usage(format!("--{flag}: {error}; write 30s or 2m")))
+}
+
+/// Says what is waited for, whenever that is something else, to whoever looks on.
+#[derive(Default)]
+struct Waits {
+    said: String,
+}
+
+impl Waits {
+    fn say(&mut self, what: String) {
+        if self.said != what {
+            eprintln!("waiting: {what}");
+            self.said = what;
+        }
+    }
+}
+
+/// `botmesh drain`.
+pub(crate) async fn drain(settings: &Settings, args: &DrainArgs) -> Result<String, Failure> {
+    let (notice, wait) = (time("notice", &args.notice)?, time("wait", &args.wait)?);
+    let client = Client::new(settings)?;
+    let (until, mut waits) = (Instant::now() + wait, Waits::default());
+    let id = match &args.node {
+        Some(node) => Some(find(&client.status().await?.0, node)?),
+        None => None,
+    };
+    let notice_ms = u64::try_from(notice.as_millis()).unwrap_or(u64::MAX);
+    let body = match args.undo {
+        true => json!({ "node_id": id, "undo": true }),
+        false => json!({ "node_id": id, "notice_ms": notice_ms }),
+    };
+    loop {
+        let answer = match client.change("/cluster/drain", body.clone()).await {
+            // The others may be on their way back: in a rolling deploy they are.
+            Err(Failure::NoAnswer(why) | Failure::Leaderless(why))
+                if !args.undo && Instant::now() < until =>
+            {
+                waits.say(why);
+                tokio::time::sleep(AGAIN).await;
+                continue;
+            }
+            answer => answer?,
+        };
+        let name = answer["name"].as_str().unwrap_or_default().to_owned();
+        let may_stop = answer["may_stop"] == true;
+        if may_stop || args.undo {
+            return Ok(match args.call.json {
+                true => pretty(&answer),
+                false if args.undo => format!("{name} works as ever"),
+                false => format!("{name} is drained and may be stopped"),
+            });
+        }
+        let listed = answer["waits_for"].as_array().into_iter().flatten();
+        let what = listed.filter_map(Value::as_str).collect::<Vec<_>>().join(", ");
+        if Instant::now() >= until {
+            return Err(Failure::NoAnswer(format!(
+                "{name} is drained and still waits for {what}; a stop now cuts that off, and the others do it again"
+            )));
+        }
+        waits.say(format!("{name} waits for {what}"));
+        tokio::time::sleep(AGAIN).await;
+    }
+}
+
+/// `botmesh snapshot`.
+pub(crate) async fn snapshot(settings: &Settings, args: &CallArgs) -> Result<String, Failure> {
+    let client = Client::new(settings)?;
+    let writing = client.change("/cluster/snapshot", json!({}));
+    let answer = with_progress(|| "the node writes it".to_owned(), writing).await?;
+    Ok(match args.json {
+        true => pretty(&answer),
+        false => format!(
+            "node {} has a snapshot of {} bytes, up to entry {}",
+            answer["node_id"], answer["bytes"], answer["index"]
+        ),
+    })
+}
+
+/// `botmesh replace`.
+pub(crate) async fn replace(settings: &Settings, args: &ReplaceArgs) -> Result<String, Failure> {
+    let until = Instant::now() + time("wait", &args.wait)?;
+    let (client, mut waits) = (Client::new(settings)?, Waits::default());
+    // By its id, which is never another's: who comes may have the same name.
+    let old = find(&client.status().await?.0, &args.old)?;
+    let answer = loop {
+        let asked = async {
+            let (status, _) = client.status().await?;
+            let by = match &args.new {
+                Some(new) => Some(find(&status, new)?),
+                None => None,
+            };
+            let body = json!({ "node_id": old, "by": by, "membership": status.membership });
+            client.change("/cluster/replace", body).await
+        };
+        match asked.await {
+            // A new node that joins changes the membership, too.
+            Err(Failure::Refused(why) | Failure::Usage(why)) if Instant::now() < until => {
+                waits.say(why);
+                tokio::time::sleep(AGAIN).await;
+            }
+            answer => break answer?,
+        }
+    };
+    Ok(match args.call.json {
+        true => pretty(&answer),
+        false => format!(
+            "node {} has the place of node {old}; voters: {}\nnode {old} must never run again: delete its directory",
+            answer["by"], answer["voters"]
+        ),
+    })
+}

@@ -1,0 +1,264 @@
+//! Verbs for whoever runs a group: what was given up, how a chat stands, whether a node may stop, and a view that
+//! stays up to date.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::client::{Client, columns, find, pretty, table};
+use super::failure::Failure;
+use super::node_args::CallArgs;
+use super::output::say;
+use crate::bot::ChatStatus;
+use crate::config::Settings;
+
+/// `dead`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Dead {
+    /// Show messages and replies that were given up
+    List(CallArgs),
+    /// Handle a message once more, or send a reply
+    Retry(DeadArgs),
+    /// Forget it
+    Drop(DeadArgs),
+}
+
+/// What `dead retry` and `dead drop` are told.
+#[derive(Debug, Args)]
+pub(crate) struct DeadArgs {
+    /// Which, by the first column of `dead list`; several may be named
+    #[arg(value_name = "ID", required = true)]
+    ids: Vec<String>,
+    #[command(flatten)]
+    call: CallArgs,
+}
+
+impl Dead {
+    pub(crate) fn call(&self) -> &CallArgs {
+        match self {
+            Self::List(call) => call,
+            Self::Retry(args) | Self::Drop(args) => &args.call,
+        }
+    }
+}
+
+#[derive(Debug, Deserialize)]
+struct Given {
+    messages: Vec<Message>,
+    replies: Vec<Reply>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Message {
+    ticket: u64,
+    chat: String,
+    attempts: u32,
+}
+
+#[derive(Debug, Deserialize)]
+struct Reply {
+    id: String,
+    chat: String,
+    why: String,
+}
+
+/// `botmesh dead`.
+pub(crate) async fn dead(settings: &Settings, what: &Dead) -> Result<String, Failure> {
+    let client = Client::new(settings)?;
+    let (args, action) = match what {
+        Dead::List(call) => {
+            let answer = client.get("/bot/dead").await?;
+            if call.json {
+                return Ok(pretty(&answer));
+            }
+            let given = Given::deserialize(&answer);
+            let given =
+                given.map_err(|error| Failure::Other(format!("another answer: {error}")))?;
+            let messages = given.messages.iter().map(|one| {
+                let why = format!("a message, given up after {} attempts", one.attempts);
+                [one.ticket.to_string(), one.chat.clone(), why]
+            });
+            let replies = given
+                .replies
+                .iter()
+                .map(|one| [one.id.clone(), one.chat.clone(), format!("a reply: {}", one.why)]);
+            return Ok(match given.messages.len() + given.replies.len() {
+                0 => "nothing was given up".to_owned(),
+                _ => columns(&["ID", "CHAT", "WHAT"], messages.chain(replies)),
+            });
+        }
+        Dead::Retry(args) => (args, "retry"),
+        Dead::Drop(args) => (args, "drop"),
+    };
+    for id in &args.ids {
+        client.change("/bot/dead", json!({ "id": id, "action": action })).await?;
+    }
+    let done = if action == "retry" { "tried again" } else { "dropped" };
+    match args.call.json {
+        true => Ok(pretty(&json!({ "done": args.ids }))),
+        false => Ok(format!("{}: {done}", args.ids.join(", "))),
+    }
+}
+
+/// `chat`.
+#[derive(Debug, Args)]
+pub(crate) struct ChatArgs {
+    #[command(subcommand)]
+    pub(crate) what: Option<ChatVerb>,
+}
+
+/// What can be done about a chat of a running group.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ChatVerb {
+    /// Show how a chat of a running group stands
+    Show(ShowArgs),
+}
+
+/// `chat show`.
+#[derive(Debug, Args)]
+pub(crate) struct ShowArgs {
+    /// CHANNEL:CHAT, or CHANNEL:CHAT:PARTICIPANT in a group
+    #[arg(value_name = "KEY")]
+    key: String,
+    /// Show what is kept of it as well, texts included; as JSON
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    pub(crate) call: CallArgs,
+}
+
+/// `botmesh chat show`.
+pub(crate) async fn show_chat(settings: &Settings, args: &ShowArgs) -> Result<String, Failure> {
+    let key = percent_encoding::utf8_percent_encode(&args.key, percent_encoding::NON_ALPHANUMERIC);
+    let all = if args.all { "&all=1" } else { "" };
+    let answer = Client::new(settings)?.get(&format!("/bot/chat?key={key}{all}")).await?;
+    if args.call.json || args.all {
+        return Ok(pretty(&answer));
+    }
+    let status = ChatStatus::deserialize(&answer);
+    let status = status.map_err(|error| Failure::Other(format!("another answer: {error}")))?;
+    let turn = match answer["turn"]["holder"].as_u64() {
+        Some(holder) => format!("held by {holder}, {} waiting", answer["turn"]["waiting"]),
+        None => "free".to_owned(),
+    };
+    let conversation = match &status.conversation {
+        Some(one) if one.question.is_some() => format!("{}, waits in step {}", one.flow, one.step),
+        Some(one) => format!("{}, in step {}", one.flow, one.step),
+        None => "none is kept".to_owned(),
+    };
+    let mut text = format!(
+        "chat          {}\nturn          {turn}\nconversation  {conversation}\n",
+        status.chat
+    );
+    if status.with_person {
+        text += "              a person talks in the bot's place\n";
+    }
+    text += &format!(
+        "replies       {} to be sent, {} given up\n",
+        status.unsent.len(),
+        status.undelivered.len()
+    );
+    let letters: Vec<String> = status.dead_letters.iter().map(ToString::to_string).collect();
+    if !letters.is_empty() {
+        text +=
+            &format!("messages      given up: {} (botmesh dead retry ID)\n", letters.join(", "));
+    }
+    Ok(text)
+}
+
+/// `can-stop`.
+#[derive(Debug, Args)]
+pub(crate) struct CanStopArgs {
+    /// Which node, by id or name; the one that is asked where not given
+    #[arg(value_name = "NODE")]
+    node: Option<String>,
+    /// Ask again until it may stop, for this long
+    #[arg(long, value_name = "TIME")]
+    wait: Option<String>,
+    #[command(flatten)]
+    pub(crate) call: CallArgs,
+}
+
+/// `botmesh can-stop`.
+pub(crate) async fn can_stop(settings: &Settings, args: &CanStopArgs) -> Result<String, Failure> {
+    let client = Client::new(settings)?;
+    let wait = args.wait.as_deref().map(humantime::parse_duration).transpose();
+    let wait = wait.map_err(|error| Failure::Usage(format!("--wait: {error}; write 30s or 2m")))?;
+    let until = tokio::time::Instant::now() + wait.unwrap_or_default();
+    let looks = async || {
+        let (status, _) = client.status().await?;
+        let none = || Failure::Refused(format!("{} belongs to no group yet", status.name));
+        let id = match &args.node {
+            Some(node) => find(&status, node)?,
+            None => status.node_id.ok_or_else(none)?,
+        };
+        let refused = |why| Failure::Refused(format!("node {id} may not stop: {why}"));
+        status.goes_on_without(id).map(|()| id).map_err(refused)
+    };
+    loop {
+        match looks().await {
+            Ok(id) if args.call.json => {
+                return Ok(pretty(&json!({ "node_id": id, "can_stop": true })));
+            }
+            Ok(id) => return Ok(format!("node {id} may stop; the group goes on")),
+            // Also where the node is not there yet, or the one that is asked.
+            Err(why) if tokio::time::Instant::now() >= until => return Err(why),
+            Err(_) => tokio::time::sleep(Duration::from_millis(200)).await,
+        }
+    }
+}
+
+/// `top`.
+#[derive(Debug, Args)]
+pub(crate) struct TopArgs {
+    /// How often it looks
+    #[arg(long, value_name = "TIME", default_value = "1s")]
+    every: String,
+    /// End after this many looks
+    #[arg(long, value_name = "N")]
+    times: Option<u64>,
+    #[command(flatten)]
+    pub(crate) call: CallArgs,
+}
+
+/// `botmesh top`: the status, again and again.
+pub(crate) async fn top(settings: &Settings, args: &TopArgs) -> Result<String, Failure> {
+    let client = Client::new(settings)?;
+    let every = humantime::parse_duration(&args.every);
+    let every = every.map_err(|error| Failure::Usage(format!("--every: {error}; write 1s")))?;
+    let every = every.max(Duration::from_millis(100));
+    let (mut before, mut looks) = (None, 0);
+    loop {
+        let at = tokio::time::Instant::now();
+        let shown = match client.status().await {
+            Ok((status, value)) => {
+                let rate = before.replace((at, status.applied)).map_or(0.0, |(then, applied)| {
+                    status.applied.saturating_sub(applied) as f64 / (at - then).as_secs_f64()
+                });
+                match args.call.json {
+                    true => line(value, rate),
+                    false => format!("{}\n{rate:.0} log entries/s", table(&status).trim_end()),
+                }
+            }
+            // It may come back, and that is what somebody looks for.
+            Err(Failure::NoAnswer(why)) if looks > 0 => why,
+            Err(error) => return Err(error),
+        };
+        // To the top left, and what was there is cleared.
+        let clear = if args.call.json { "" } else { "\x1b[H\x1b[2J" };
+        looks += 1;
+        if args.times.is_some_and(|times| looks >= times) {
+            return Ok(format!("{clear}{shown}"));
+        }
+        say(&format!("{clear}{shown}"));
+        tokio::time::sleep_until(at + every).await;
+    }
+}
+
+/// A look as one line of JSON.
+fn line(mut value: Value, rate: f64) -> String {
+    value["entries_per_s"] = rate.into();
+    value.to_string()
+}

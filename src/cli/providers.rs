@@ -1,0 +1,309 @@
+//! Providers as the configuration file names them.
+//!
+//! The table's name is the provider's id; `kind` says what it is, where that is not the name itself.
+
+use std::sync::Arc;
+
+use crate::bot::BotBuilder;
+use crate::config::{Error, Layers, ProviderTable};
+use crate::provider::webhook::{Signing, WebhookProvider};
+use crate::provider::{Provider, Secret};
+
+type Made = Result<Arc<dyn Provider>, Error>;
+type Make = fn(&mut ProviderTable) -> Made;
+
+/// Every kind, and what makes it.
+const KINDS: [(&str, Make); 8] = [
+    ("telegram", telegram),
+    ("discord", discord),
+    ("whatsapp", whatsapp),
+    ("messenger", messenger),
+    ("instagram", instagram),
+    ("whatsapp-web", whatsapp_web),
+    ("email", email),
+    ("webhook", webhook),
+];
+
+/// The providers of the file, each made.
+pub(crate) fn of(layers: &Layers) -> Result<Vec<Arc<dyn Provider>>, Error> {
+    layers.providers().iter().cloned().map(made).collect()
+}
+
+fn made(mut table: ProviderTable) -> Made {
+    let kind = table.take("kind")?.unwrap_or_else(|| table.id.clone());
+    let Some((_, make)) = KINDS.iter().find(|(name, _)| *name == kind) else {
+        let known = KINDS.map(|(name, _)| name).join(", ");
+        return Err(table.fault(format!("there is no kind `{kind}`; set `kind` to one of {known}")));
+    };
+    let provider = make(&mut table)?;
+    table.finish()?;
+    Ok(provider)
+}
+
+/// Adds them to a bot.
+pub(crate) fn adding(
+    providers: Vec<Arc<dyn Provider>>,
+    flows: impl FnOnce(BotBuilder) -> BotBuilder,
+) -> impl FnOnce(BotBuilder) -> BotBuilder {
+    move |bot| providers.into_iter().fold(flows(bot), BotBuilder::provider)
+}
+
+/// What a program says that was built without the provider.
+#[cfg(not(all(
+    feature = "discord",
+    feature = "email",
+    feature = "meta",
+    feature = "telegram",
+    feature = "whatsapp-web"
+)))]
+fn absent(table: &ProviderTable, feature: &str) -> Made {
+    Err(table.fault(format!(
+        "this program was built without it; give botmesh the feature `{feature}` in Cargo.toml"
+    )))
+}
+
+#[cfg(feature = "telegram")]
+fn telegram(table: &mut ProviderTable) -> Made {
+    let mut telegram =
+        crate::provider::telegram::Telegram::new(table.id.clone(), table.need("token")?);
+    if let Some(url) = table.take("base_url")? {
+        telegram = telegram.base_url(url);
+    }
+    match table.take("channel_posts")?.as_deref() {
+        None | Some("false") => {}
+        Some("true") => telegram = telegram.channel_posts(),
+        Some(other) => {
+            return Err(table.fault(format!("`channel_posts` is {other:?}; write true or false")));
+        }
+    }
+    if let Some(url) = table.take("webhook")? {
+        telegram = telegram.webhook(url, Secret::new(table.need("secret")?));
+    }
+    Ok(Arc::new(telegram))
+}
+
+#[cfg(not(feature = "telegram"))]
+fn telegram(table: &mut ProviderTable) -> Made {
+    absent(table, "telegram")
+}
+
+#[cfg(feature = "discord")]
+fn discord(table: &mut ProviderTable) -> Made {
+    let mut discord =
+        crate::provider::discord::Discord::new(table.id.clone(), table.need("token")?);
+    if let Some(url) = table.take("base_url")? {
+        discord = discord.base_url(url);
+    }
+    Ok(Arc::new(discord))
+}
+
+#[cfg(not(feature = "discord"))]
+fn discord(table: &mut ProviderTable) -> Made {
+    absent(table, "discord")
+}
+
+#[cfg(feature = "meta")]
+mod meta {
+    use super::{Arc, Made, ProviderTable, Secret};
+    use crate::provider::meta::Meta;
+
+    fn made(table: &mut ProviderTable, new: fn(String, Secret, Secret) -> Meta) -> Made {
+        let (app, verify) = (table.need("app_secret")?, table.need("verify_token")?);
+        let mut meta = new(table.id.clone(), Secret::new(app), Secret::new(verify));
+        meta = meta.account(table.need("account")?, table.need("access_token")?);
+        if let Some(url) = table.take("base_url")? {
+            meta = meta.base_url(url);
+        }
+        Ok(Arc::new(meta))
+    }
+
+    pub(super) fn whatsapp(table: &mut ProviderTable) -> Made {
+        made(table, Meta::whatsapp)
+    }
+
+    pub(super) fn messenger(table: &mut ProviderTable) -> Made {
+        made(table, Meta::messenger)
+    }
+
+    pub(super) fn instagram(table: &mut ProviderTable) -> Made {
+        made(table, Meta::instagram)
+    }
+}
+
+#[cfg(not(feature = "meta"))]
+mod meta {
+    use super::{Made, ProviderTable, absent};
+
+    pub(super) fn whatsapp(table: &mut ProviderTable) -> Made {
+        absent(table, "meta")
+    }
+
+    pub(super) use self::whatsapp as instagram;
+    pub(super) use self::whatsapp as messenger;
+}
+
+use meta::{instagram, messenger, whatsapp};
+
+#[cfg(feature = "whatsapp-web")]
+fn whatsapp_web(table: &mut ProviderTable) -> Made {
+    let mut device = crate::provider::whatsapp_web::WhatsAppWeb::new(table.id.clone());
+    if let Some(number) = table.take("link_number")? {
+        device = device.link_number(number);
+    }
+    Ok(Arc::new(device))
+}
+
+#[cfg(not(feature = "whatsapp-web"))]
+fn whatsapp_web(table: &mut ProviderTable) -> Made {
+    absent(table, "whatsapp-web")
+}
+
+#[cfg(feature = "email")]
+fn email(table: &mut ProviderTable) -> Made {
+    use crate::config::HostPort;
+    use crate::provider::email::{Email, Server};
+
+    let address = table.need("address")?;
+    let user = table.take("user")?.unwrap_or_else(|| address.clone());
+    // A token lives an hour, so there is a program that prints one, as other mail programs have it.
+    let token = table.take("token_command")?;
+    let password = if token.is_some() { String::new() } else { table.need("password")? };
+    let mut server = |name: &str, starttls: u16| {
+        let given = table.need(name)?;
+        let found = HostPort::parse(&given);
+        let HostPort { host, port } =
+            found.map_err(|why| table.fault(format!("`{name}`: {why}")))?;
+        let server = match port == starttls {
+            true => Server::starttls(host, port),
+            false => Server::tls(host, port),
+        };
+        Ok::<_, Error>(match token.clone() {
+            Some(command) => server.login_with(user.clone(), move || printed(command.clone())),
+            None => server.login(user.clone(), password.clone()),
+        })
+    };
+    let (imap, smtp) = (server("imap", 143)?, server("smtp", 587)?);
+    let email = Email::new(table.id.clone(), &address);
+    let mut email = email.map_err(|error| table.fault(error.to_string()))?;
+    email =
+        email.imap(imap, table.take("mailbox")?.unwrap_or_else(|| "INBOX".to_owned())).smtp(smtp);
+    if let Some(name) = table.take("name")? {
+        email = email.name(name);
+    }
+    Ok(Arc::new(email))
+}
+
+/// What a command of the shell prints.
+#[cfg(feature = "email")]
+async fn printed(command: String) -> Result<String, crate::bot::error::BoxError> {
+    let run =
+        tokio::process::Command::new("sh").arg("-c").arg(&command).kill_on_drop(true).output();
+    let output = run.await?;
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("`{command}` ended with {}: {}", output.status, said.trim()).into());
+    }
+    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+}
+
+#[cfg(not(feature = "email"))]
+fn email(table: &mut ProviderTable) -> Made {
+    absent(table, "email")
+}
+
+/// The parts of a list.
+fn listed(text: Option<String>) -> Vec<String> {
+    let text = text.unwrap_or_default();
+    text.split(',').map(|part| part.trim().to_owned()).filter(|part| !part.is_empty()).collect()
+}
+
+fn webhook(table: &mut ProviderTable) -> Made {
+    let mut webhook = WebhookProvider::new(table.id.clone());
+    if let Some(token) = table.take("token")? {
+        webhook = webhook.token(Secret::new(token));
+    }
+    if let Some(secret) = table.take("secret")? {
+        let signing = match table.take("signing")? {
+            None => Signing::Hex(table.need("signature_header")?),
+            Some(text) => Signing::parse(&text).ok_or_else(|| {
+                let known = "github, slack, stripe, standard-webhooks, `hex HEADER`, `base64 HEADER` or \
+                             `shown HEADER`";
+                table.fault(format!("`signing` is {text:?}; write {known}"))
+            })?,
+        };
+        webhook = webhook.signed_as(signing, Secret::new(secret));
+    }
+    if let Some(secret) = table.take("reply_secret")? {
+        webhook = webhook.sign_replies(Secret::new(secret));
+    }
+    for url in listed(table.take("files_from")?) {
+        webhook = webhook.files_from(&url).map_err(|error| table.fault(error.to_string()))?;
+    }
+    for url in listed(table.take("files_from_inside")?) {
+        webhook =
+            webhook.files_from_inside(&url).map_err(|error| table.fault(error.to_string()))?;
+    }
+    if let Some(url) = table.take("reply_url")? {
+        webhook = webhook.reply_url(&url).map_err(|error| table.fault(error.to_string()))?;
+    }
+    Ok(Arc::new(webhook))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    fn read(text: &str) -> Result<Vec<Arc<dyn Provider>>, Error> {
+        let mut layers = Layers::default();
+        layers.text(Path::new("botmesh.toml"), text)?;
+        of(&layers)
+    }
+
+    #[test]
+    fn o10_providers_come_from_the_file_and_secrets_from_elsewhere() {
+        let dir = tempfile::tempdir().unwrap();
+        let token = dir.path().join("token");
+        std::fs::write(&token, "123:abc\n").unwrap();
+        let text = format!(
+            "name = \"n1\"\n[providers.telegram]\ntoken_file = {:?}\n[providers.shop]\nkind = \"email\"\n\
+             address = \"shop@example.org\"\npassword_env = \"PATH\"\nimap = \"imap.example.org:993\"\n\
+             smtp = \"smtp.example.org:587\"\n[providers.hook]\nkind = \"webhook\"\nsecret = \"s\"\nsigning = \"base64 X-Line-Signature\"\n",
+            token.display().to_string()
+        );
+        let ids: Vec<String> =
+            read(&text).unwrap().iter().map(|provider| provider.id().to_owned()).collect();
+        assert_eq!(ids, ["hook", "shop", "telegram"]);
+    }
+
+    #[test]
+    fn o10_a_provider_that_lacks_something_says_what_and_where() {
+        for (text, parts) in [
+            ("[providers.telegram]\n", ["line 1", "`token` is missing"]),
+            (
+                "[providers.telegram]\ntoken_env = \"NO_SUCH_ONE\"",
+                ["`telegram`", "NO_SUCH_ONE is not set"],
+            ),
+            ("[providers.telegram]\ntoken_file = \"/none\"", ["`telegram`", "/none"]),
+            (
+                "[providers.telegram]\ntoken = \"1\"\ntokken = \"2\"",
+                ["line 3", "`tokken` means nothing"],
+            ),
+            ("[providers.fax]\n", ["`fax`", "set `kind` to one of telegram"]),
+            ("providers = 7", ["line 1", "[providers.telegram]"]),
+            ("[providers]\ntelegram = 7", ["line 2", "write a table"]),
+            ("[providers.a]\nkind = \"webhook\"\nreply_url = \"x\"", ["`a`", "http://"]),
+            (
+                "[providers.a]\nkind = \"webhook\"\nsecret = \"s\"\nsigning = \"md5\"",
+                ["`signing` is \"md5\"", "standard-webhooks"],
+            ),
+        ] {
+            let error = match read(text) {
+                Ok(_) => panic!("{text}"),
+                Err(error) => error.to_string(),
+            };
+            assert!(parts.iter().all(|part| error.contains(part)), "{text}: {error}");
+        }
+    }
+}

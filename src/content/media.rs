@@ -1,0 +1,248 @@
+//! Pictures, recordings and files, by wherever they are.
+//!
+//! What an author gives as bytes, or as a file of the machine, is kept by the group beside the log
+//! ([`Store::keep_file`](crate::store::Store::keep_file)) before the reply that shows it is recorded; the
+//! reply has its name.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::platform::Kind;
+
+/// What a medium is shown as.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum MediaKind {
+    /// A picture.
+    Photo,
+    /// A film.
+    Video,
+    /// Music.
+    Audio,
+    /// A voice message.
+    Voice,
+    /// Any file.
+    Document,
+    /// A sticker.
+    Sticker,
+}
+
+impl Kind {
+    /// What a medium is counted as.
+    pub fn of(media: MediaKind) -> Self {
+        match media {
+            MediaKind::Photo => Self::Photo,
+            MediaKind::Video => Self::Video,
+            MediaKind::Audio => Self::Audio,
+            MediaKind::Voice => Self::Voice,
+            MediaKind::Document => Self::Document,
+            MediaKind::Sticker => Self::Sticker,
+        }
+    }
+}
+
+/// Where a picture, recording or file is. A text is an address, a [`Path`] a file, and bytes are the thing
+/// itself:
+///
+/// ```
+/// use std::path::Path;
+///
+/// use botmesh::Content;
+///
+/// let by_address = Content::photo("https://shop.example/plan.png");
+/// let from_a_file = Content::photo(Path::new("plan.png"));
+/// let drawn_just_now = Content::photo(vec![0x89, b'P', b'N', b'G']);
+/// ```
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Source {
+    /// Where everybody can load it.
+    Url(String),
+    /// A file of the machine on which this is said. It is read by the call that says it.
+    Path(PathBuf),
+    /// All of it.
+    Bytes(Bytes),
+}
+
+impl fmt::Debug for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Url(url) => f.debug_tuple("Url").field(url).finish(),
+            Self::Path(path) => f.debug_tuple("Path").field(path).finish(),
+            Self::Bytes(bytes) => write!(f, "Bytes({} bytes)", bytes.len()),
+        }
+    }
+}
+
+impl From<&str> for Source {
+    fn from(url: &str) -> Self {
+        Self::Url(url.to_owned())
+    }
+}
+
+impl From<&String> for Source {
+    fn from(url: &String) -> Self {
+        Self::Url(url.clone())
+    }
+}
+
+impl From<String> for Source {
+    fn from(url: String) -> Self {
+        Self::Url(url)
+    }
+}
+
+impl From<&Path> for Source {
+    fn from(path: &Path) -> Self {
+        Self::Path(path.to_owned())
+    }
+}
+
+impl From<PathBuf> for Source {
+    fn from(path: PathBuf) -> Self {
+        Self::Path(path)
+    }
+}
+
+impl From<Vec<u8>> for Source {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self::Bytes(bytes.into())
+    }
+}
+
+impl From<Bytes> for Source {
+    fn from(bytes: Bytes) -> Self {
+        Self::Bytes(bytes)
+    }
+}
+
+impl<const N: usize> From<&'static [u8; N]> for Source {
+    /// What `include_bytes!` gives.
+    fn from(bytes: &'static [u8; N]) -> Self {
+        Self::Bytes(Bytes::from_static(bytes))
+    }
+}
+
+/// A picture, a recording or a file, by where it is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Media {
+    /// What it is shown as.
+    pub kind: MediaKind,
+    /// Where everybody can load it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
+    /// What the platform itself calls it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// The file's name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// What the group keeps it as.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<StoredFile>,
+    /// The file itself, or where it is read: before the group keeps it, and while it is sent.
+    #[serde(skip)]
+    pub(crate) local: Option<Source>,
+}
+
+/// A file that the group keeps beside its log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StoredFile {
+    /// Its name: the SHA-256 digest of its bytes.
+    pub sha256: String,
+    /// How many bytes it has.
+    pub bytes: u64,
+    /// Its type: `image/png`.
+    pub mime: String,
+}
+
+impl Media {
+    pub(crate) fn new(kind: MediaKind, source: Source) -> Self {
+        let (url, local) = match source {
+            Source::Url(url) => (Some(url), None),
+            local => (None, Some(local)),
+        };
+        Self { kind, url, id: None, name: None, file: None, local }
+    }
+
+    pub(crate) fn known(kind: MediaKind, id: String) -> Self {
+        Self { kind, url: None, id: Some(id), name: None, file: None, local: None }
+    }
+
+    /// The file itself, for the provider that sends it. `None` where it has an address or an id instead.
+    pub fn bytes(&self) -> Option<&Bytes> {
+        match &self.local {
+            Some(Source::Bytes(bytes)) => Some(bytes),
+            _ => None,
+        }
+    }
+
+    /// Its type, for the provider that sends the file.
+    pub fn mime(&self) -> &str {
+        self.file.as_ref().map_or("application/octet-stream", |file| &file.mime)
+    }
+
+    /// What the file is called where it is sent: its name, or one that says what it is.
+    pub fn file_name(&self) -> String {
+        if let Some(name) = &self.name {
+            return name.clone();
+        }
+        let kind = Kind::of(self.kind).to_string();
+        let extension = match self.mime() {
+            "image/jpeg" => "jpg",
+            "audio/mpeg" => "mp3",
+            "application/octet-stream" => "bin",
+            mime if mime.starts_with("text/plain") => "txt",
+            mime => mime.rsplit(['/', '+', '-', '.']).next().unwrap_or("bin"),
+        };
+        format!("{kind}.{extension}")
+    }
+
+    /// The same, by what the platform calls it from now on.
+    #[cfg(feature = "meta")]
+    pub(crate) fn with_id(&self, id: &str) -> Self {
+        Self { name: self.name.clone(), ..Self::known(self.kind, id.to_owned()) }
+    }
+
+    /// Whether it is a file of the author's, kept or not yet.
+    pub(crate) fn is_file(&self) -> bool {
+        self.file.is_some() || self.local.is_some()
+    }
+}
+
+/// The type of a file, by its first bytes.
+pub(crate) fn mime_of(bytes: &[u8]) -> String {
+    match infer::get(bytes) {
+        Some(kind) => kind.mime_type().to_owned(),
+        None if std::str::from_utf8(bytes).is_ok() => "text/plain; charset=utf-8".to_owned(),
+        None => "application/octet-stream".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn o1_a_file_is_told_by_its_bytes_and_has_a_name() {
+        let named = |kind, bytes: &[u8]| {
+            let (sha256, bytes, mime) = (String::new(), bytes.len() as u64, mime_of(bytes));
+            let file = Some(StoredFile { sha256, bytes, mime });
+            Media { file, ..Media::known(kind, String::new()) }.file_name()
+        };
+        assert_eq!(named(MediaKind::Photo, b"\x89PNG\r\n\x1a\n"), "photo.png");
+        assert_eq!(named(MediaKind::Photo, b"\xff\xd8\xff\xe0"), "photo.jpg");
+        assert_eq!(named(MediaKind::Document, b"%PDF-1.7"), "document.pdf");
+        assert_eq!(named(MediaKind::Document, "a;b;\u{e4}".as_bytes()), "document.txt");
+        assert_eq!(named(MediaKind::Document, &[0, 159, 146]), "document.bin");
+        let media = Media::new(MediaKind::Photo, vec![7; 9].into());
+        assert!(format!("{media:?}").contains("Bytes(9 bytes)"), "no picture in a log");
+        assert_eq!(serde_json::to_string(&media).unwrap(), r#"{"kind":"photo"}"#);
+    }
+}

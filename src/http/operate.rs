@@ -1,0 +1,157 @@
+//! What operators ask of the bot, behind the cluster secret: what was given up, and how a chat stands.
+//!
+//! | request | answer |
+//! |---|---|
+//! | `GET /bot/dead` | `{messages: [{ticket, id, chat, attempts}], replies: [{id, chat, why, at_ms}]}` |
+//! | `POST /bot/dead` `{id, action: "retry" or "drop"}` | `{done}`: of a message the `id` is its ticket |
+//! | `GET /bot/chat?key=KEY[&all]` | how it stands; with `all`, also what is kept of it, texts included |
+
+use std::sync::{Arc, OnceLock};
+
+use axum::extract::{RawQuery, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::bot::Bot;
+use crate::group::{Group, look};
+use crate::provider::webhook::form_pairs;
+use crate::types::{ChatKey, Prefix, TicketId};
+
+/// The bot that is asked; there is none before it is built.
+#[derive(Clone, Default)]
+pub struct Operated(Arc<OnceLock<OperatedBot>>);
+
+/// Who is asked.
+pub(super) struct OperatedBot {
+    pub(super) bot: Bot,
+    pub(super) group: Arc<dyn Group>,
+    pub(super) prefix: Prefix,
+}
+
+impl std::fmt::Debug for Operated {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Operated({})", self.0.get().is_some())
+    }
+}
+
+impl Operated {
+    /// The bot is there, under this prefix of the group.
+    pub fn set(&self, bot: Bot, group: Arc<dyn Group>, prefix: Prefix) {
+        // There is one bot a process.
+        let _ = self.0.set(OperatedBot { bot, group, prefix });
+    }
+
+    pub(super) fn bot(&self) -> Result<&OperatedBot, Problem> {
+        let unavailable = StatusCode::SERVICE_UNAVAILABLE;
+        self.0
+            .get()
+            .ok_or_else(|| Problem(unavailable, "starting", "the bot starts; ask again".into()))
+    }
+}
+
+/// A refusal: its status, its name for programs, and a sentence.
+pub(super) struct Problem(pub(super) StatusCode, pub(super) &'static str, pub(super) String);
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        (self.0, Json(json!({ "error": self.1, "message": self.2 }))).into_response()
+    }
+}
+
+fn unread(error: impl std::fmt::Display) -> Problem {
+    Problem(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error.to_string())
+}
+
+/// The routes.
+pub fn router(operated: Operated) -> Router {
+    Router::new()
+        .route("/bot/dead", get(dead).post(resolve_dead_letter))
+        .route("/bot/chat", get(chat))
+        .with_state(operated)
+}
+
+async fn dead(State(operated): State<Operated>) -> Result<Json<Value>, Problem> {
+    let OperatedBot { bot, .. } = operated.bot()?;
+    let letters = bot.store().dead_letters().await.map_err(unread)?.into_iter().map(|letter| {
+        json!({
+            "ticket": letter.ticket, "id": letter.record.id, "chat": letter.record.chat,
+            "attempts": letter.record.attempts,
+        })
+    });
+    let replies = bot.handle().undelivered().await.map_err(unread)?.into_iter().map(|kept| {
+        let (id, chat) = (kept.id, kept.chat.to_string());
+        json!({ "id": id, "chat": chat, "why": kept.why, "at_ms": kept.at_ms })
+    });
+    let (messages, replies): (Vec<Value>, Vec<Value>) = (letters.collect(), replies.collect());
+    Ok(Json(json!({ "messages": messages, "replies": replies })))
+}
+
+#[derive(Deserialize)]
+struct Resolution {
+    id: String,
+    action: Action,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Action {
+    Retry,
+    Drop,
+}
+
+async fn resolve_dead_letter(
+    State(operated): State<Operated>,
+    body: Result<Json<Resolution>, axum::extract::rejection::JsonRejection>,
+) -> Result<Json<Value>, Problem> {
+    let OperatedBot { bot, .. } = operated.bot()?;
+    let bad = |error: axum::extract::rejection::JsonRejection| {
+        Problem(error.status(), "bad_request", error.body_text())
+    };
+    let Json(Resolution { id, action }) = body.map_err(bad)?;
+    let retry = action == Action::Retry;
+    if let Ok(ticket) = id.parse()
+        && bot.store().settle_dead_letter(TicketId(ticket), retry).await.map_err(unread)?
+    {
+        return Ok(Json(json!({ "done": true })));
+    }
+    let handle = bot.handle();
+    let done = match retry {
+        true => handle.redeliver(&id).await,
+        false => handle.drop_undelivered(&id).await,
+    };
+    match done.map_err(unread)? {
+        true => Ok(Json(json!({ "done": true }))),
+        false => {
+            let why =
+                format!("nothing that was given up has the id {id:?}; GET /bot/dead lists all");
+            Err(Problem(StatusCode::NOT_FOUND, "unknown_id", why))
+        }
+    }
+}
+
+async fn chat(
+    State(operated): State<Operated>,
+    RawQuery(query): RawQuery,
+) -> Result<Json<Value>, Problem> {
+    let OperatedBot { bot, group, prefix } = operated.bot()?;
+    let asked = form_pairs(query.as_deref().unwrap_or_default());
+    let named =
+        |wanted: &str| asked.iter().find(|(name, _)| name == wanted).map(|(_, value)| value);
+    let bad = |why: String| Problem(StatusCode::BAD_REQUEST, "bad_chat", why);
+    let key =
+        named("key").ok_or_else(|| bad("say which: /bot/chat?key=CHANNEL:CHAT".to_owned()))?;
+    let chat: ChatKey = key.parse().map_err(|why: crate::types::NameError| bad(why.to_string()))?;
+    let handle = bot.handle();
+    let status = handle.chat_status(&chat).await.map_err(unread)?;
+    let mut shown = serde_json::to_value(&status).map_err(unread)?;
+    let (holder, waiting) = look(&**group, |machine| machine.turn_line(prefix, &status.chat));
+    shown["turn"] = json!({ "holder": holder, "waiting": waiting });
+    if named("all").is_some() {
+        shown["kept"] = handle.export(&chat).await.map_err(unread)?;
+    }
+    Ok(Json(shown))
+}

@@ -1,0 +1,107 @@
+//! Files that other programs send by their addresses: loaded from where the bot's author says.
+//!
+//! Whoever may post a message chooses the address. So nothing is loaded but what lies below an address that the
+//! author allows; and that has to be a public one, unless the author says that it is in the house.
+
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use reqwest::Url;
+
+use crate::provider::FileError;
+#[cfg(feature = "tls")]
+use crate::provider::api_client::ApiClient;
+use crate::provider::reach::is_public;
+
+/// An address that no file can be loaded from.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("files from {url:?}: {why}; write https://host/path, or http://")]
+pub struct FilesFromError {
+    /// What was given.
+    pub url: String,
+    /// What is wrong.
+    pub why: String,
+}
+
+/// Where files may be.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sources(Vec<Source>);
+
+#[derive(Clone, Debug)]
+struct Source {
+    /// Ends with a slash.
+    below: Url,
+    /// Whether it may be on this machine or beside it.
+    inside: bool,
+}
+
+impl Source {
+    fn holds(&self, url: &Url) -> bool {
+        let place = |url: &Url| {
+            (
+                url.scheme().to_owned(),
+                url.host_str().map(str::to_owned),
+                url.port_or_known_default(),
+            )
+        };
+        place(&self.below) == place(url) && url.path().starts_with(self.below.path())
+    }
+}
+
+impl Sources {
+    /// Allows what lies below this address.
+    pub(crate) fn allow(&mut self, url: &str, inside: bool) -> Result<(), FilesFromError> {
+        let bad = |why: &str| FilesFromError { url: url.to_owned(), why: why.to_owned() };
+        let mut below = Url::parse(url).map_err(|error| bad(&error.to_string()))?;
+        if !matches!(below.scheme(), "http" | "https") {
+            return Err(bad("the scheme is not supported"));
+        }
+        if !below.username().is_empty() || below.query().is_some() || below.fragment().is_some() {
+            return Err(bad("it has more than a host and a path"));
+        }
+        if !below.path().ends_with('/') {
+            below.set_path(&format!("{}/", below.path()));
+        }
+        self.0.push(Source { below, inside });
+        Ok(())
+    }
+
+    /// Loads a file, where it is allowed.
+    pub(crate) async fn load(
+        &self,
+        provider: &str,
+        url: &str,
+        bytes_max: u64,
+    ) -> Result<Bytes, FileError> {
+        let Ok(url) = Url::parse(url) else {
+            return Err(FileError::Gone { why: "its sender gave no address of it".to_owned() });
+        };
+        let shown = format!("{}://{}", url.scheme(), url.host_str().unwrap_or_default());
+        let barred =
+            |why: &str| FileError::NotAllowed { address: shown.clone(), why: why.to_owned() };
+        let Some(source) = self.0.iter().find(|source| source.holds(&url)) else {
+            return Err(barred(&format!("allow it by .files_from(..) of {provider}")));
+        };
+        let literal = url.host_str().map(|host| host.trim_matches(['[', ']']).parse::<IpAddr>());
+        if let Some(Ok(address)) = literal
+            && !source.inside
+            && !is_public(address)
+        {
+            return Err(barred("it is no public address; allow it by .files_from_inside(..)"));
+        }
+        fetch(source.inside, &url, bytes_max).await
+    }
+}
+
+#[cfg(feature = "tls")]
+async fn fetch(inside: bool, url: &Url, bytes_max: u64) -> Result<Bytes, FileError> {
+    // Files are few, and each address is looked up anew.
+    let client = if inside { ApiClient::new() } else { ApiClient::to_public() };
+    client.load(url.as_str(), &[], bytes_max).await
+}
+
+#[cfg(not(feature = "tls"))]
+async fn fetch(_inside: bool, _url: &Url, _bytes_max: u64) -> Result<Bytes, FileError> {
+    let why = "this program was built without the feature `tls`";
+    Err(FileError::Unsupported { provider: "the webhook".to_owned(), why })
+}

@@ -1,0 +1,165 @@
+//! The records on disk, written anew in a database of their own.
+//!
+//! Problem: sled's file only grows. After many save points it has several times the size of the state, all
+//! of which a restart reads; and once sled has met a full disk it writes nothing any more. Idea: the
+//! records are a copy of what memory, log and snapshot have, so another copy takes their place.
+//!
+//! ```text
+//!   write state.anew, whole → sync → state is state.old → state.anew is state → remove state.old
+//! ```
+//!
+//! Invariants:
+//! - At each instant the disk has the records before or those after, each whole: [`finish`] finishes
+//!   what an end in between left.
+//! - What is written anew never makes the node short of disk: it is given up first.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use super::batching::Waits;
+use super::disk::{Disk, RecordStats, SavedAt};
+use super::failed::Failed;
+use crate::raft::storage::files;
+use crate::raft::storage::sled_db::open_sled;
+
+/// What sled's file may have, as a multiple of the records in it.
+const BLOAT: u64 = 6;
+/// The file of records that were just written, as a multiple of them: rather too much.
+const ROOM_PART: u64 = 4;
+/// Between two tries where one did not succeed.
+const AGAIN: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 600 });
+
+fn place(root: &Path) -> PathBuf {
+    root.join("state")
+}
+
+fn beside(root: &Path) -> PathBuf {
+    root.join("state.anew")
+}
+
+fn before(root: &Path) -> PathBuf {
+    root.join("state.old")
+}
+
+fn remove(dir: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        done => done,
+    }
+}
+
+/// Finishes a change of places that was cut off, and removes what is of no use.
+pub(crate) fn finish(root: &Path) -> io::Result<()> {
+    if !place(root).try_exists()? && beside(root).try_exists()? {
+        files::rename(&beside(root), &place(root))?;
+    }
+    for left in [beside(root), before(root)] {
+        if let Err(error) = remove(&left) {
+            tracing::warn!(%error, left = %left.display(), "it is of no use and cannot be removed");
+        }
+    }
+    Ok(())
+}
+
+/// Where records are written anew, and when.
+#[derive(Clone, Debug)]
+pub(crate) struct Rewrite {
+    root: PathBuf,
+    cache_bytes: u64,
+    /// Below so many bytes a file is never too large.
+    above: u64,
+    /// Where it did not succeed: not again before this.
+    not_before: Option<Instant>,
+}
+
+impl Rewrite {
+    pub(crate) fn new(root: &Path, cache_bytes: u64, above: u64) -> Self {
+        Self { root: root.to_owned(), cache_bytes, above, not_before: None }
+    }
+
+    /// Whether records are to be written anew: there is no file, or it is far larger than what is in it
+    /// and there is room for another.
+    pub(crate) fn is_due(&self, disk: Option<&Disk>, waits: &Waits) -> bool {
+        if self.not_before.is_some_and(|at| Instant::now() < at) {
+            return false;
+        }
+        disk.is_none_or(|disk| {
+            let bytes = disk.file_bytes();
+            bytes > self.above.max(disk.enough_bytes(BLOAT)) && waits.has_room_for(bytes)
+        })
+    }
+
+    /// Writes records into a database of their own, which takes the place of the one there is. Where
+    /// that does not succeed, the one there is stays.
+    pub(crate) fn write<R: Iterator<Item = (Vec<u8>, Vec<u8>)>>(
+        &mut self,
+        old: &mut Option<Disk>,
+        records: impl Fn() -> R,
+        at: SavedAt,
+        waits: &Waits,
+    ) -> Result<(), Failed> {
+        self.not_before = Some(Instant::now() + AGAIN);
+        // Where there is a file, [`Self::is_due`] has looked for as much room as that takes.
+        if old.is_none() {
+            let bytes: usize = records().map(|(key, value)| key.len() + value.len()).sum();
+            if !waits.has_room_for(bytes as u64 * ROOM_PART) {
+                return Err(Failed::NoRoom);
+            }
+        }
+        let written = self.write_beside(records(), at, waits);
+        if written.is_err()
+            && let Err(error) = remove(&beside(&self.root))
+        {
+            tracing::warn!(%error, "what was written of the state anew cannot be removed");
+        }
+        let new = written?;
+        *old = Some(self.change_places(old.take(), new, waits)?);
+        self.not_before = None;
+        Ok(())
+    }
+
+    fn write_beside(
+        &self,
+        records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
+        at: SavedAt,
+        waits: &Waits,
+    ) -> Result<Disk, Failed> {
+        let dir = beside(&self.root);
+        remove(&dir).map_err(Failed::broken)?;
+        let (db, sync) = self.open(&dir)?;
+        let mut new = Disk::of(db, sync, RecordStats::default(), &waits.copying());
+        new.save_whole(records, at)?;
+        new.is_fresh();
+        Ok(new)
+    }
+
+    fn change_places(&self, old: Option<Disk>, new: Disk, waits: &Waits) -> Result<Disk, Failed> {
+        let root = &self.root;
+        // sled keeps the paths of what is open.
+        let known = new.close();
+        drop(old);
+        let renamed = || {
+            remove(&before(root))?;
+            let was_there = place(root).try_exists()?;
+            if was_there {
+                files::rename(&place(root), &before(root))?;
+            }
+            let renamed = files::rename(&beside(root), &place(root));
+            if renamed.is_err() && was_there {
+                files::rename(&before(root), &place(root))?;
+            }
+            renamed
+        };
+        renamed().map_err(Failed::broken)?;
+        let (db, sync) = self.open(&place(root))?;
+        if let Err(error) = remove(&before(root)) {
+            tracing::warn!(%error, "the records of before cannot be removed");
+        }
+        Ok(Disk::of(db, sync, known, waits))
+    }
+
+    fn open(&self, dir: &Path) -> Result<(sled::Db, fs::File), Failed> {
+        open_sled(dir, self.cache_bytes)?.map_err(Failed::Broken)
+    }
+}
