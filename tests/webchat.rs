@@ -7,8 +7,14 @@
 
 mod support;
 
+#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
+#[path = "support/bot_api.rs"]
+mod bot_api;
 #[path = "webchat/console.rs"]
 mod console;
+#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
+#[path = "support/forms.rs"]
+mod forms;
 #[path = "webchat/mounted.rs"]
 mod mounted;
 

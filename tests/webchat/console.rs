@@ -10,11 +10,14 @@ use axum::http::StatusCode;
 use axum::response::Html;
 use axum::routing::get;
 use axum::{Json, Router};
+use fantoccini::actions::{InputSource, KeyAction, KeyActions};
+use fantoccini::key::Key;
 use fantoccini::{Client, Locator};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
+use super::bot_api::{BotApi, TOKEN};
 use super::support::cluster::{Arena, Cluster, Options, example};
 use super::support::demo::Demo;
 use super::{Driver, PATIENCE};
@@ -34,6 +37,16 @@ async fn shows(page: &Client, element: &str, wanted: &str) -> String {
     }
 }
 
+/// The one-time link to the first node's console.
+fn link(cluster: &Cluster) -> String {
+    let asked = Command::new(env!("CARGO_BIN_EXE_botmesh"))
+        .args(["console", "--cluster", &cluster.nodes[0].cluster.to_string(), "--secret-file"])
+        .arg(cluster.root().join("secret"))
+        .output()
+        .unwrap();
+    String::from_utf8(asked.stdout).unwrap().trim().to_owned()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l2_the_console_shows_a_group_and_kills_a_node_on_demand() {
     let test = "l2_the_console_shows_a_group_and_kills_a_node_on_demand";
@@ -42,12 +55,7 @@ async fn l2_the_console_shows_a_group_and_kills_a_node_on_demand() {
     // As `up` starts them; here the test starts a node again.
     options.args.push("--under-up".to_owned());
     let mut cluster = Cluster::start_prepared(&options, Arena::enter().await, |_| {}).await;
-    let asked = Command::new(env!("CARGO_BIN_EXE_botmesh"))
-        .args(["console", "--cluster", &cluster.nodes[0].cluster.to_string(), "--secret-file"])
-        .arg(cluster.root().join("secret"))
-        .output()
-        .unwrap();
-    let link = String::from_utf8(asked.stdout).unwrap().trim().to_owned();
+    let link = link(&cluster);
     let page = driver.browser().await;
     page.goto(&link).await.unwrap();
     let nodes = shows(&page, "#nodes", "n3").await;
@@ -94,6 +102,60 @@ async fn l2_the_console_shows_a_group_and_kills_a_node_on_demand() {
     page.set_window_size(390, 800).await.unwrap();
     let fits = "return document.documentElement.scrollWidth <= window.innerWidth;";
     assert_eq!(page.execute(fits, vec![]).await.unwrap(), true);
+    page.close().await.unwrap();
+}
+
+async fn press(page: &Client, key: Key) {
+    let (keys, value) = (KeyActions::new("keys".to_owned()), key.into());
+    page.perform_actions(keys.then(KeyAction::Down { value }).then(KeyAction::Up { value }))
+        .await
+        .unwrap();
+}
+
+/// Presses Tab until this button in the row of this chat has the focus.
+async fn tab_to(page: &Client, button: &str, chat: &str) {
+    let script = "const it = document.activeElement; return [it.textContent, it.closest('tr')?.cells[0].textContent];";
+    for _ in 0..50 {
+        press(page, Key::Tab).await;
+        if page.execute(script, vec![]).await.unwrap() == json!([button, chat]) {
+            return;
+        }
+    }
+    panic!("Tab does not reach {button:?} of {chat}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn l2_dead_letters_are_dropped_and_sent_again_by_keyboard() {
+    let test = "l2_dead_letters_are_dropped_and_sent_again_by_keyboard";
+    let Some(driver) = Driver::start(test).await else { return };
+    let (api, dir) = (BotApi::start().await, tempfile::tempdir().unwrap());
+    let file = dir.path().join("botmesh.toml");
+    let provider = format!("[providers.telegram]\ntoken = {TOKEN:?}\nbase_url = {:?}\n", api.url);
+    std::fs::write(&file, provider).unwrap();
+    let mut options = Options::nodes(1);
+    options.env.push(("BOTMESH_CONFIG".to_owned(), file.display().to_string()));
+    let cluster = Cluster::start(options).await;
+    let page = driver.browser().await;
+    page.goto(&link(&cluster)).await.unwrap();
+    let refuse = async |chat| {
+        api.fail_next(400, "Bad Request: chat not found", json!({}));
+        api.says(chat, "hi");
+        shows(&page, "#dead", &format!("telegram:{chat}")).await;
+    };
+    refuse(7).await;
+    tab_to(&page, "Drop", "telegram:7").await;
+    // The table changes under the focus.
+    refuse(8).await;
+    press(&page, Key::Enter).await;
+    tab_to(&page, "Again", "telegram:8").await;
+    press(&page, Key::Enter).await;
+    shows(&page, "#dead", "nothing").await;
+    let until = Instant::now() + PATIENCE;
+    while api.sent_to(8) != ["echo: hi"] {
+        assert!(Instant::now() < until, "{:?}", api.sent_to(8));
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert_eq!(api.sent_to(7), [""; 0]);
     page.close().await.unwrap();
 }
 
