@@ -39,14 +39,25 @@ pub(crate) async fn tend(member: Arc<Member>, told: Limits) {
             differed = differed.saturating_add(1);
             if differed >= LOOKS && !std::mem::replace(&mut said, true) {
                 tracing::warn!(
+                    differences = differences(&held, &told),
                     "the group's bounds are not those this node was started with; start all nodes \
-                     with the same dedupe_window and dedupe_ids (bounds of the library: \
-                     NodeOptions::machine)"
+                     with the same dedupe_window and dedupe_ids, and set the others in \
+                     NodeOptions::machine of nodes that a program embeds"
                 );
             }
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
+}
+
+/// Names each bound that differs, with both values.
+fn differences(held: &Limits, told: &Limits) -> String {
+    let (held, told) = (serde_json::json!(held), serde_json::json!(told));
+    let differing =
+        held.as_object().into_iter().flatten().filter(|(name, value)| told[name] != **value);
+    let named =
+        differing.map(|(name, value)| format!("{name}: {value} in the group, {} here", told[name]));
+    named.collect::<Vec<_>>().join("; ")
 }
 
 async fn agree(member: &Member, command: &Command) -> Result<(), ExecuteError> {
@@ -60,4 +71,18 @@ async fn agree(member: &Member, command: &Command) -> Result<(), ExecuteError> {
         tracing::info!(bounds = ?command, "the group keeps these bounds from now on");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn m3_the_bound_that_differs_is_named() {
+        let told = Limits { idempotency_keys_max: 7, ..Limits::default() };
+        assert_eq!(
+            differences(&Limits::default(), &told),
+            "idempotency_keys_max: 100000 in the group, 7 here"
+        );
+    }
 }
