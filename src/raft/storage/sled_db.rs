@@ -79,6 +79,48 @@ pub(crate) fn open_sled(
     Ok(Ok((db, file)))
 }
 
+/// Makes sled keep to the size of its cache while records are written or read in order.
+///
+/// Each of the cache's 256 shards evicts only after 64 accesses. A leaf of a log is touched a few times in its life, so
+/// gigabytes of them would stay in memory. Looking one key of each leaf up that often has its shard evict at once.
+#[derive(Debug, Default)]
+pub(crate) struct Evictor {
+    bytes: usize,
+}
+
+impl Evictor {
+    /// What a leaf of the log holds.
+    const LEAF_BYTES: usize = 48 << 10;
+    const ACCESSES: usize = 64;
+
+    /// Counts a record. Whether its key is to be given to [`Evictor::evict`] once sled has it.
+    pub(crate) fn is_due_after(&mut self, record: &[u8]) -> bool {
+        self.bytes += record.len();
+        let is_due = self.bytes >= Self::LEAF_BYTES;
+        self.bytes %= Self::LEAF_BYTES;
+        is_due
+    }
+
+    pub(crate) fn evict(db: &sled::Db, key: &[u8]) -> sled::Result<()> {
+        (0..Self::ACCESSES).try_for_each(|_| db.contains_key(key).map(drop))
+    }
+
+    /// The records of a range, which do not stay in memory.
+    pub(crate) fn range(
+        db: &sled::Db,
+        range: std::ops::Range<Vec<u8>>,
+    ) -> impl Iterator<Item = sled::Result<(sled::IVec, sled::IVec)>> {
+        let mut evictor = Self::default();
+        db.range(range).map(move |record| {
+            let (key, value) = record?;
+            if evictor.is_due_after(&value) {
+                Self::evict(db, &key)?;
+            }
+            Ok((key, value))
+        })
+    }
+}
+
 /// Why sled did not do something.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Trouble {

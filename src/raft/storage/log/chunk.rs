@@ -21,8 +21,12 @@ use crate::codec;
 use crate::codec::{DecodeError, HEADER_BYTES, Kind};
 use crate::raft::types::{Entry, LogId};
 
-/// The largest body of a chunk or part.
-pub(crate) const CHUNK_BYTES: usize = 32 << 10;
+/// The body of a chunk or part. sled keeps 256 leaves of eight records in memory, however small its cache is.
+pub(crate) const CHUNK_BYTES: usize = 8 << 10;
+/// An entry that would have more parts has larger ones, so that it stays within one batch of sled's.
+const PARTS: usize = 256;
+/// The largest of those.
+const PART_BYTES_MAX: usize = 32 << 10;
 /// Bytes of a chunk before its body, the envelope left out.
 const HEAD_BYTES: usize = 24;
 /// The hash before the first entry of a log.
@@ -166,8 +170,9 @@ impl Builder {
         if self.head.count == 0 {
             return;
         }
-        let parts = self.body.len().div_ceil(CHUNK_BYTES);
-        for (part, body) in self.body.chunks(CHUNK_BYTES).enumerate() {
+        let part_bytes = self.body.len().div_ceil(PARTS).clamp(CHUNK_BYTES, PART_BYTES_MAX);
+        let parts = self.body.len().div_ceil(part_bytes);
+        for (part, body) in self.body.chunks(part_bytes).enumerate() {
             let (parts, part) = (parts as u16, part as u16);
             out(seal(Head { parts, part, ..self.head }, body));
         }
@@ -271,7 +276,7 @@ fn decode(head: Head, mut body: &[u8]) -> Result<Chunk, ChunkError> {
 }
 
 /// Bytes of the largest record a chunk can make.
-pub(crate) const RECORD_BYTES_MAX: usize = HEADER_BYTES + HEAD_BYTES + CHUNK_BYTES;
+pub(crate) const RECORD_BYTES_MAX: usize = HEADER_BYTES + HEAD_BYTES + PART_BYTES_MAX;
 
 #[cfg(test)]
 mod tests {

@@ -22,7 +22,7 @@ use crate::codec::Kind;
 use crate::raft::storage::files::fatal;
 use crate::raft::storage::marker::{Durable, Marker, TailFrom};
 use crate::raft::storage::sled_db;
-use crate::raft::storage::sled_db::guarded;
+use crate::raft::storage::sled_db::{Evictor, guarded};
 use crate::raft::types::{LogId, Vote};
 
 /// Keys inserted in one batch (large batches cost memory and disk out of proportion).
@@ -30,7 +30,7 @@ const INSERTS_MAX: usize = 300;
 /// Bytes of one batch.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Keys removed between two syncs while sweeping.
-const SWEEP_KEYS_MAX: usize = 32;
+const SWEEP_KEYS_MAX: usize = 64;
 
 /// A request to the keeper.
 pub(crate) enum Work {
@@ -68,6 +68,9 @@ pub(crate) struct SledWriter {
     batch: sled::Batch,
     batch_keys: usize,
     batch_bytes: usize,
+    evictor: Evictor,
+    /// Keys of the batch that are due for it.
+    evict_at: Vec<Vec<u8>>,
     /// Entries below this are in the batch or in sled, whole.
     batched_next: u64,
     /// Bytes handed to sled since the last sync.
@@ -105,6 +108,8 @@ impl SledWriter {
             batch: sled::Batch::default(),
             batch_keys: 0,
             batch_bytes: 0,
+            evictor: Evictor::default(),
+            evict_at: Vec::new(),
             batched_next: last.map_or(0, |last| last.index + 1),
             unsynced_bytes: 0,
             inserted: 0,
@@ -243,6 +248,9 @@ impl SledWriter {
         self.batch_keys += 1;
         self.inserted += 1;
         self.batch_bytes += value.len();
+        if self.evictor.is_due_after(value) {
+            self.evict_at.push(key.to_vec());
+        }
     }
 
     fn apply_batch(&mut self) {
@@ -251,6 +259,9 @@ impl SledWriter {
             self.unsynced_bytes += self.batch_bytes;
             (self.batch_keys, self.batch_bytes) = (0, 0);
             or_die("writing the log failed", guarded(|| self.db.apply_batch(batch)));
+            for key in self.evict_at.drain(..) {
+                or_die("reading the log failed", guarded(|| Evictor::evict(&self.db, &key)));
+            }
             if let Some(view) = &self.view {
                 view.lock().stored(self.batched_next, self.truncations);
             }

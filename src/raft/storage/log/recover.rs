@@ -19,7 +19,7 @@ use crate::codec::Kind;
 use crate::raft::storage::files;
 use crate::raft::storage::files::OpenError;
 use crate::raft::storage::marker::{Durable, Marker};
-use crate::raft::storage::sled_db::{open_sled, tried};
+use crate::raft::storage::sled_db::{Evictor, open_sled, tried};
 use crate::raft::types::{LogId, Vote};
 
 /// A log that was read whole; but for `replay`, as sled has it.
@@ -133,10 +133,10 @@ fn read(db: &sled::Db, sync: &File, durable: &Durable) -> sled::Result<Result<Re
         None => 0,
     };
     // It is not believed, but it will be removed, and must not turn out damaged then.
-    for left in db.range(key::chunk(0, 0).to_vec()..key::chunk(from, 0).to_vec()) {
+    for left in Evictor::range(db, key::chunk(0, 0).to_vec()..key::chunk(from, 0).to_vec()) {
         left?;
     }
-    let mut records = db.range(key::chunk(from, 0).to_vec()..key::CHUNKS_END.to_vec());
+    let mut records = Evictor::range(db, key::chunk(from, 0).to_vec()..key::CHUNKS_END.to_vec());
     while let Some((stored_key, value)) = records.next().transpose()? {
         let Some(first) = first_of(&stored_key) else {
             return Ok(Err(format!("a record lies where none belongs: {stored_key:02x?}")));
