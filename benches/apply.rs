@@ -3,7 +3,8 @@
 //! Problem: entries are applied one after the other, so whatever holds one up holds up every chat. A cut
 //! and a snapshot hold the state still, and the entries after them copy what they change. Idea: a machine
 //! with so many chats in memory, no log and no disk, is given entries of 512 commands, each for a chat
-//! picked at random: the usual one, and the first after the state was held still.
+//! picked at random: the usual one, and the first after the state was held still. The chats either wait for
+//! their turns and get one more ticket, or are at rest and get one more reply.
 //!
 //! It takes about a minute.
 
@@ -15,7 +16,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 use std::time::Instant;
 
 use botmesh::machine::{
-    Batch, BatchReply, ClientId, Command, Machine, QueueKey, QueueKind, Reply, SessionKind,
+    Authority, Batch, BatchReply, ClientId, Command, Machine, Op, Outgoing, QueueKey, QueueKind,
+    Reply, SessionKind,
 };
 use botmesh::types::{Incarnation, Prefix};
 use rand::rngs::StdRng;
@@ -34,8 +36,10 @@ fn main() -> Result<(), Fault> {
     // As `botmesh run` does.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     println!("{:<44} {:>9} {:>9}", format!("{COMMANDS} commands applied (ms)"), "median", "max");
-    for chats in [10_000, 100_000, 1_000_000] {
-        let mut load = Load::new(chats)?;
+    let sizes = [10_000, 100_000, 1_000_000, 10_000_000];
+    let waiting = sizes[..3].iter().map(|chats| (*chats, Chats::Waiting));
+    for (chats, kind) in waiting.chain(sizes.map(|chats| (chats, Chats::AtRest))) {
+        let mut load = Load::new(chats, kind)?;
         let mut usual = Vec::new();
         let mut after = Vec::new();
         for _ in 0..ROUNDS {
@@ -49,14 +53,21 @@ fn main() -> Result<(), Fault> {
         for (what, mut took) in [("usually", usual), ("the state is held still", after)] {
             took.sort_by(f64::total_cmp);
             let (median, max) = (took[took.len() / 2], took[took.len() - 1]);
-            println!("{:<44} {median:>9.1} {max:>9.1}", format!("{chats} chats, {what}"));
+            println!("{:<44} {median:>9.1} {max:>9.1}", format!("{chats} {kind:?}, {what}"));
         }
     }
     Ok(())
 }
 
-/// One session that takes tickets of all chats.
+#[derive(Clone, Copy, Debug)]
+enum Chats {
+    Waiting,
+    AtRest,
+}
+
+/// One session that serves all chats.
 struct Load {
+    kind: Chats,
     machine: Machine,
     serial: u64,
     prefix: Prefix,
@@ -66,7 +77,7 @@ struct Load {
 }
 
 impl Load {
-    fn new(chats: usize) -> Result<Self, Fault> {
+    fn new(chats: usize, kind: Chats) -> Result<Self, Fault> {
         let prefix = Prefix::new("bench")?;
         let open = Command::OpenSession {
             prefix: prefix.clone(),
@@ -81,7 +92,7 @@ impl Load {
             return Err(format!("no session: {replies:?}").into());
         };
         let random = StdRng::seed_from_u64(1);
-        let mut load = Self { machine, serial: 0, prefix, session, chats, random };
+        let mut load = Self { kind, machine, serial: 0, prefix, session, chats, random };
         for first in (0..chats).step_by(COMMANDS) {
             load.take(first..chats.min(first + COMMANDS))?;
         }
@@ -105,12 +116,32 @@ impl Load {
             },
             if_free: false,
         };
-        let commands = chats.into_iter().map(take).collect();
+        let reply = |chat| {
+            let (id, in_reply_to) = (self.serial.to_string(), String::new());
+            let send = Outgoing {
+                id,
+                in_reply_to,
+                body: vec![b'x'; 100],
+                turn_seq: 0,
+                deliver: false,
+                keep: 100,
+            };
+            let ops =
+                vec![Op::Send { prefix: self.prefix.clone(), chat: format!("bench:{chat}"), send }];
+            Command::Commit { by: Authority::Nobody, ops }
+        };
+        let commands = match self.kind {
+            Chats::Waiting => chats.into_iter().map(take).collect(),
+            Chats::AtRest => chats.into_iter().map(reply).collect(),
+        };
         self.serial += 1;
         let (took, replies) = apply(&mut self.machine, self.serial, commands)?;
-        match replies.iter().find(|reply| !matches!(reply, Reply::Ticket { .. })) {
+        match replies
+            .iter()
+            .find(|reply| !matches!(reply, Reply::Ticket { .. } | Reply::Committed { .. }))
+        {
             None => Ok(took),
-            Some(other) => Err(format!("no ticket: {other:?}").into()),
+            Some(other) => Err(format!("refused: {other:?}").into()),
         }
     }
 }

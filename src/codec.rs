@@ -84,6 +84,10 @@ pub enum Kind {
     StateCutPacked = 19,
     /// Where this data directory was when its group last knew where its node is.
     Origin = 20,
+    /// The keys and facts of a page of the state.
+    PageHead = 21,
+    /// The bodies of that page.
+    PageBodies = 22,
     /// A proposal: the commands of one log entry.
     Batch = 32,
     /// A question to another node.

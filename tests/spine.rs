@@ -6,6 +6,8 @@
 
 mod support;
 
+#[path = "spine/at_rest.rs"]
+mod at_rest;
 #[path = "spine/backup.rs"]
 mod backup;
 #[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]

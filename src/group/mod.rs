@@ -29,7 +29,7 @@ pub use blobs::{BLOB_BYTES_MAX, BlobError, BlobId, Blobs, NoBlobId};
 pub use deadlines::Deadlines;
 pub use memory::MemoryHub;
 pub use reads::{FromQueryResult, Query, QueryResult, RemoteMachine, SessionReads, UnclaimedGrant};
-pub(crate) use reads::{read_or_query, read_session, wait_for_change};
+pub(crate) use reads::{fetch, read_or_query, read_session, wait_for_change};
 pub use wakeups::{SessionEvent, SessionEvents, Topic, Waiter, Wakeups};
 
 /// Why the group cannot be asked at the moment.

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Group, Topic, Unavailable, look};
 use crate::clock::BootInstant;
+use crate::machine::paged::Fetch;
 use crate::machine::{
     DeadLetter, Grant, Holder, Interruptions, JournalRecord, Machine, OutboxEntry, QueueKey, Row,
     RowKey, SessionKind, TaskView, TicketState,
@@ -223,15 +224,19 @@ results! {
 impl Query {
     /// The result on this machine.
     pub fn run(&self, machine: &Machine) -> QueryResult {
-        match self {
-            Self::Row(row) => QueryResult::Row(machine.row(row)),
+        self.fetch(machine).wait()
+    }
+
+    pub(crate) fn fetch(&self, machine: &Machine) -> Fetch<QueryResult> {
+        Fetch::Ready(match self {
+            Self::Row(row) => return machine.fetch_row(row).map(QueryResult::Row),
             Self::Rows { from, after, limit } => {
-                QueryResult::Rows(machine.scan(from, *after, *limit))
+                return machine.fetch_rows(from, *after, *limit).map(QueryResult::Rows);
             }
             Self::Holder(queue) => QueryResult::Holder(machine.holder(queue)),
             Self::Journal(prefix, ticket) => QueryResult::Journal(machine.journal(prefix, *ticket)),
             Self::Outbox { prefix, chat, after, limit } => {
-                QueryResult::Outbox(machine.outbox(prefix, chat, *after, *limit))
+                return machine.fetch_outbox(prefix, chat, *after, *limit).map(QueryResult::Outbox);
             }
             Self::OutboxOwner(prefix, chat) => {
                 QueryResult::OutboxOwner(machine.outbox_owner(prefix, chat))
@@ -241,7 +246,7 @@ impl Query {
             Self::WaitsIn(prefix, ticket) => {
                 QueryResult::WaitsIn(SessionReads::waits_in(machine, prefix, *ticket))
             }
-        }
+        })
     }
 
     /// The topic that is raised when the result may have changed; `None` if there is none.
@@ -291,6 +296,23 @@ pub(crate) fn read_session<T>(group: &dyn Group, read: impl FnOnce(&dyn SessionR
     found.expect("RemoteMachine::read_session called its argument")
 }
 
+/// Reads this process's machine. What is on disk is read off the runtime, while applies go on.
+pub(crate) async fn fetch<T: Send + 'static>(
+    group: &dyn Group,
+    read: impl FnOnce(&Machine) -> Fetch<T>,
+) -> T {
+    let from_disk = match look(group, read) {
+        Fetch::Ready(found) => return found,
+        Fetch::FromDisk(read) => read,
+    };
+    match crate::env::off_thread(from_disk).await {
+        Ok(found) => found,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime is shutting down, and drops this task next.
+        Err(_) => std::future::pending().await,
+    }
+}
+
 /// Reads this process's machine by `local`, or sends `query` to a node if there is none. Neither is made in
 /// vain: a bot beside its node pays nothing for the query.
 pub(crate) async fn read_or_query<T: FromQueryResult>(
@@ -318,7 +340,7 @@ pub(crate) async fn wait_for_change(
     // Registered before the look: nothing falls between the look and the wait.
     let mut raised = query.topic().map(|topic| group.wakeups().wait_for(topic));
     loop {
-        let result = look(group, |machine| query.run(machine));
+        let result = fetch(group, |machine| query.fetch(machine)).await;
         if result != seen {
             return result;
         }

@@ -7,10 +7,11 @@
 use std::sync::Arc;
 
 use super::command::{Batch, ClientId, Command};
+use super::facts::PrefixId;
 use super::levels::LEVEL_INTERRUPTIONS;
 use super::reply::{BatchReply, Effect, EndReason, Limit, Reply};
 use super::state::Machine;
-use super::tables::{Lane, PrefixId, PrefixRecord};
+use super::tables::{Lane, PrefixRecord};
 use crate::types::{Fence, NodeId, Prefix, TicketId};
 
 impl Machine {

@@ -1,7 +1,7 @@
 //! Message ids in the order in which they were seen.
 //!
-//! There may be a million of them (guarantee G1), so each costs its digest and a byte: the numbers are
-//! consecutive, and an id is found by how far its number is from the first one.
+//! There may be a million of them (guarantee G1), so each costs four bytes: the numbers are consecutive, so an
+//! id's place is how far its number is from the first one, and the start of its digest finds it in the sorted table.
 //!
 //! Invariant: first and last place are taken, so that equal orders are equal values.
 
@@ -13,20 +13,27 @@ use super::digest::Digest;
 /// time, came anew before they were swept, and wait for the front to be swept past them.
 const GAPS_MAX: u64 = 1 << 20;
 
+/// The first bytes of a digest.
+pub(crate) type Stem = [u8; 3];
+
+fn stem([a, b, c, ..]: Digest) -> Stem {
+    [a, b, c]
+}
+
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Arrivals {
     /// The number of the first place; 0 where there is none.
     first: u64,
     /// An id that came anew, once it had been forgotten, leaves its place empty.
-    ids: VecDeque<Option<Digest>>,
+    ids: VecDeque<Option<Stem>>,
 }
 
 impl Arrivals {
     /// Ids with their numbers, in any order, where those can be right: given once each, up to `last`,
     /// and not so far apart that the places between them would take memory nobody has used.
     pub(crate) fn of(ids: impl Iterator<Item = (u64, Digest)>, last: u64) -> Option<Self> {
-        let mut ids: Vec<(u64, Digest)> = ids.collect();
+        let mut ids: Vec<_> = ids.map(|(number, id)| (number, stem(id))).collect();
         ids.sort_unstable_by_key(|(number, _)| *number);
         if let (Some((first, _)), Some((newest, _))) = (ids.first(), ids.last()) {
             let places_max = 2 * ids.len() as u64 + GAPS_MAX;
@@ -39,13 +46,17 @@ impl Arrivals {
         }
         let mut arrivals = Self::default();
         for (number, id) in ids {
-            arrivals.push(number, id);
+            arrivals.push_stem(number, id);
         }
         Some(arrivals)
     }
 
     /// The next id; its number is greater than all before.
     pub(crate) fn push(&mut self, number: u64, id: Digest) {
+        self.push_stem(number, stem(id));
+    }
+
+    fn push_stem(&mut self, number: u64, id: Stem) {
         if self.ids.is_empty() {
             self.first = number;
         }
@@ -63,16 +74,9 @@ impl Arrivals {
         self.trim();
     }
 
-    /// The oldest.
-    pub(crate) fn first(&self) -> Option<&Digest> {
-        self.ids.front()?.as_ref()
-    }
-
-    /// Takes the oldest out.
-    pub(crate) fn pop_first(&mut self) -> Option<Digest> {
-        let oldest = self.ids.front_mut()?.take();
-        self.trim();
-        oldest
+    /// The oldest, with its number.
+    pub(crate) fn first(&self) -> Option<(u64, Stem)> {
+        Some((self.first, (*self.ids.front()?)?))
     }
 
     /// The numbers of the oldest so many.
@@ -144,10 +148,11 @@ mod tests {
                     }
                     Step::Remove(_) => {}
                     Step::Pop => {
-                        prop_assert_eq!(arrivals.pop_first(), map.pop_first().map(|(_, id)| id));
+                        arrivals.remove(map.pop_first().map_or(0, |(number, _)| number));
                     }
                 }
-                prop_assert_eq!(arrivals.first(), map.first_key_value().map(|(_, id)| id));
+                let first = map.first_key_value().map(|(number, id)| (*number, stem(*id)));
+                prop_assert_eq!(arrivals.first(), first);
                 let all: Vec<u64> = arrivals.oldest(usize::MAX).collect();
                 prop_assert_eq!(all, map.keys().copied().collect::<Vec<_>>());
                 let again = Arrivals::of(map.clone().into_iter(), last);

@@ -13,9 +13,10 @@
 use std::sync::Arc;
 
 use super::command::{QueueKey, QueueKind, SessionKind};
+use super::facts::{ChatName, PrefixId};
 use super::reply::Effect;
 use super::state::Machine;
-use super::tables::{ChatName, PrefixId, TicketKey};
+use super::tables::TicketKey;
 use crate::types::{Incarnation, Prefix};
 
 /// The channel of a chat, as the chat's canonical string has it.
@@ -81,10 +82,11 @@ impl Machine {
             .map(|(k, _)| *k)
             .collect();
         tickets.sort_unstable();
-        let outboxes = self.tables.outboxes.iter();
-        let unsent = outboxes
-            .filter(|(chat, outbox)| is(chat.prefix, &chat.chat) && outbox.sent < outbox.last);
-        let mut outboxes: Vec<Arc<ChatName>> = unsent.map(|(chat, _)| chat.clone()).collect();
+        // An outbox with something unsent is a session's, or an orphan.
+        let owned = self.index.holdings.values().flat_map(|held| &held.outboxes);
+        let unsent =
+            owned.chain(&self.index.orphan_outboxes).filter(|chat| is(chat.prefix, &chat.chat));
+        let mut outboxes: Vec<Arc<ChatName>> = unsent.cloned().collect();
         outboxes.sort_unstable();
         self.assign_to_channel_owner(tickets, outboxes, effects);
     }

@@ -8,15 +8,17 @@
 //! none of them can fail any more. Nothing has to be undone.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::command::{Admit, Authority, Expect, Op, Outgoing, QueueKey, QueueKind, RowKey};
 use super::dedupe::Marks;
 use super::digest::Digest;
-use super::index::{send_digest, turn_of};
+use super::facts::{ChatName, send_digest};
+use super::index::turn_of;
 use super::limits::{check_key, check_value};
 use super::reply::{Effect, Limit, Refusal, Reply};
 use super::state::Machine;
-use super::tables::{ChatName, TicketKey};
+use super::tables::TicketKey;
 use crate::types::{Incarnation, Prefix, Revision, TicketId};
 
 /// In whose name the operations are done.
@@ -350,13 +352,14 @@ impl<'a> Draft<'a> {
         check_value(&send.body)?;
         self.prefix(prefix)?;
         let known = self.machine.prefix_id(prefix);
-        let name = known.map(|prefix| ChatName { prefix, chat: chat.to_owned() });
-        let index = &self.machine.index.send_ids;
-        let stored = name.as_ref().is_some_and(|name| index.contains(&send_digest(name, &send.id)));
+        let name = known.map(|prefix| Arc::new(ChatName { prefix, chat: chat.to_owned() }));
+        let outbox = name.as_ref().and_then(|name| self.machine.tables.outboxes.get(name));
+        let stored = name.zip(outbox).is_some_and(|(name, outbox)| {
+            self.machine.knows_id(&name, &outbox, &send_digest(&name, &send.id))
+        });
         if stored || !self.sent.insert((prefix, chat, &send.id)) {
             return Ok(());
         }
-        let outbox = name.and_then(|name| self.machine.tables.outboxes.get(&name));
         let before = outbox.map_or(0, |outbox| outbox.last - outbox.sent);
         let unsent = self.unsent.entry((prefix, chat)).or_default();
         if !send.deliver && before + *unsent == 0 {

@@ -13,18 +13,15 @@ use super::command::{Admit, RowKey, Table};
 use super::digest;
 use super::digest::Digest;
 use super::encoding::{decode, encode};
+use super::facts::{KEYS_ROW, SeenMessage};
 use super::levels::LEVEL_CHAT_IDS;
 use super::limits::SWEEP_MAX;
 use super::reply::Effect;
 use super::state::Machine;
-use super::tables::SeenMessage;
 use crate::types::Prefix;
 
 /// Keys of one chat under which its messages are looked for. Part of what an entry means.
 const KEYS_MAX: usize = 8;
-
-/// The rows that say which other keys a chat has had.
-const KEYS_ROW: &str = "botmesh.moved:";
 
 /// What a message is recognised by.
 pub(crate) struct Marks {
@@ -95,13 +92,15 @@ impl Machine {
         self.tables.meta.seen += 1;
         let order = self.tables.meta.seen;
         let seen = SeenMessage { body: marks.body, seen_ms: self.tables.meta.now_ms, order };
-        if let Some(old) = self.tables.seen.insert(marks.own, seen) {
+        if let Some(old) = self.tables.seen.set(&marks.own, &seen) {
             self.index.seen.remove(old.order);
         }
         self.index.seen.push(order, marks.own);
         // One comes, one goes. Where the bound became smaller, the rest goes by and by.
-        if self.seen_too_many() {
-            self.forget_oldest();
+        if self.seen_too_many()
+            && let Some((digest, _)) = self.oldest_seen()
+        {
+            self.forget(&digest);
         }
     }
 
@@ -109,22 +108,27 @@ impl Machine {
         self.tables.seen.len() > u64::from(self.tables.meta.limits.dedupe_ids_max)
     }
 
-    fn forget_oldest(&mut self) {
-        if let Some(digest) = self.index.seen.pop_first() {
-            self.tables.seen.remove(&digest);
+    pub(crate) fn oldest_seen(&self) -> Option<(Digest, SeenMessage)> {
+        let (order, stem) = self.index.seen.first()?;
+        let mut from = Digest::default();
+        from[..stem.len()].copy_from_slice(&stem);
+        let mut found = self.tables.seen.range(&from).map(|(digest, seen, _)| (digest, seen));
+        found.find(|(_, seen)| seen.order == order)
+    }
+
+    fn forget(&mut self, digest: &Digest) {
+        if let Some(seen) = self.tables.seen.remove(digest) {
+            self.index.seen.remove(seen.order);
         }
     }
 
     pub(crate) fn sweep_seen(&mut self) {
         for _ in 0..SWEEP_MAX {
-            let oldest = self.index.seen.first();
-            let Some(seen) = oldest.and_then(|digest| self.tables.seen.get(digest)) else {
-                return;
-            };
+            let Some((digest, seen)) = self.oldest_seen() else { return };
             if !self.is_forgotten(seen.seen_ms) && !self.seen_too_many() {
                 return;
             }
-            self.forget_oldest();
+            self.forget(&digest);
         }
     }
 
@@ -154,7 +158,7 @@ impl Machine {
             let row = keys_row(prefix, key);
             let lasts = self.tables.meta.now_ms.saturating_add(time / 2);
             let known = self.live_row(&row).is_some_and(|row| {
-                *row.value.0 == *value && row.expires_ms.is_some_and(|ends| ends > lasts)
+                row.inline == value && row.expires_ms.is_some_and(|ends| ends > lasts)
             });
             if !known {
                 self.put_row(&row, &value, Some(time), effects);
@@ -165,7 +169,7 @@ impl Machine {
     /// All keys that are known to be the same chat's as this very one.
     fn keys_with(&self, prefix: &Prefix, key: &str) -> Vec<String> {
         let row = self.live_row(&keys_row(prefix, key));
-        row.and_then(|row| decode(&row.value.0).ok()).unwrap_or_default()
+        row.and_then(|row| decode(&row.inline).ok()).unwrap_or_default()
     }
 
     /// The other keys a chat has had, by itself or with its room.

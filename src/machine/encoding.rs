@@ -25,7 +25,7 @@ pub(crate) fn encode_onto<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
         .expect("every stored type has a bincode form");
 }
 
-/// For bytes that were encoded in this process.
+/// Without copying strings and bytes.
 pub(crate) fn decode_borrowed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
     bincode::serde::borrow_decode_from_slice(bytes, config()).ok().map(|(value, _)| value)
 }
@@ -37,4 +37,12 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LoadError> 
         return Err(LoadError::Corrupt(format!("{} bytes too many", bytes.len() - read)));
     }
     Ok(value)
+}
+
+/// The key of a record: its table's tag, and its own key.
+pub(crate) fn record_key<K: Serialize>(tag: u8, key: &K) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(48);
+    bytes.push(tag);
+    encode_onto(key, &mut bytes);
+    bytes
 }

@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::arrivals::Arrivals;
-use super::command::{IdempotencyKey, QueueKey, QueueKind, RowKey, SessionKind};
-use super::digest;
+use super::command::{IdempotencyKey, QueueKey, QueueKind, SessionKind};
 use super::digest::Digest;
+use super::facts::{ChatName, Outbox, PrefixId};
+use super::paged::PackedKey;
 use super::records::LoadError;
 use super::table::Hashed;
-use super::tables::{ChatName, EntryKey, PrefixId, Tables, TaskKey, TicketKey};
+use super::tables::{Tables, TaskKey, TicketKey};
 use crate::types::{Incarnation, Prefix, ProcessToken};
 
 /// What one session has.
@@ -60,11 +61,11 @@ pub(crate) struct Index {
     /// Turns granted, and tickets in queues of turns, the granted included.
     pub(crate) turns_held: u64,
     pub(crate) turn_tickets: u64,
-    /// Rows that end, by when.
-    pub(crate) row_ends: BTreeSet<(u64, Arc<RowKey>)>,
+    /// The packed keys of rows that end, by when.
+    pub(crate) row_ends: BTreeSet<(u64, Box<[u8]>)>,
     /// Message ids, oldest first.
     pub(crate) seen: Arrivals,
-    /// Ids of the entries every outbox knows.
+    /// Ids of the entries that long outboxes know.
     pub(crate) send_ids: BTreeSet<Digest>,
     /// Tasks by when they are due.
     pub(crate) due: BTreeSet<(PrefixId, u64, TaskKey)>,
@@ -79,10 +80,8 @@ pub(crate) struct Index {
     pub(crate) dead_processes: BTreeMap<ProcessToken, u64>,
 }
 
-/// The digest under which an outbox knows an entry.
-pub(crate) fn send_digest(chat: &ChatName, id: &str) -> Digest {
-    digest::of_parts(&[&chat.prefix.0.to_le_bytes(), chat.chat.as_bytes(), id.as_bytes()])
-}
+/// Up to so many known ids an outbox is searched; those of a longer one are in [`Index::send_ids`].
+pub(crate) const SEARCHED_IDS_MAX: u64 = if cfg!(test) { 2 } else { 64 };
 
 fn corrupt<T>(what: &str) -> Result<T, LoadError> {
     Err(LoadError::Corrupt(what.to_owned()))
@@ -106,12 +105,12 @@ impl Index {
         }
         index.build_queues(tables)?;
         index.build_outboxes(tables)?;
-        for (key, row) in tables.rows.iter() {
+        for (key, row) in tables.rows.matching(|row| row.expires_ms.is_some()) {
             if let Some(expires) = row.expires_ms {
-                index.row_ends.insert((expires, key.clone()));
+                index.row_ends.insert((expires, key.pack().into()));
             }
         }
-        let seen = tables.seen.iter().map(|(id, seen)| (seen.order, *id));
+        let seen = tables.seen.iter().map(|(id, seen)| (seen.order, id));
         match Arrivals::of(seen, tables.meta.seen) {
             Some(arrivals) => index.seen = arrivals,
             None => return corrupt("message ids are numbered as none can be"),
@@ -198,7 +197,11 @@ impl Index {
 
     fn build_outboxes(&mut self, tables: &Tables) -> Result<(), LoadError> {
         let mut send_ids = Vec::new();
-        for (chat, outbox) in tables.outboxes.iter() {
+        let is_indexed = |outbox: &Outbox| {
+            outbox.owner.is_some() || outbox.sent < outbox.last || outbox.ids() > SEARCHED_IDS_MAX
+        };
+        for (chat, outbox) in tables.outboxes.matching(is_indexed) {
+            let chat = Arc::new(chat);
             match outbox.owner.map(|owner| self.holdings.get_mut(&owner)) {
                 Some(Some(holdings)) => drop(holdings.outboxes.insert(chat.clone())),
                 Some(None) => return corrupt("an outbox is a dead session's"),
@@ -207,16 +210,8 @@ impl Index {
                 }
                 None => {}
             }
-            for number in outbox.known..=outbox.last {
-                let key = EntryKey { chat: chat.clone(), number };
-                let digest = match tables.entries.get(&key) {
-                    Some(entry) => send_digest(chat, entry.view().id),
-                    None => match tables.sent_ids.get(&key) {
-                        Some(digest) => *digest,
-                        None => return corrupt("an outbox misses an entry"),
-                    },
-                };
-                send_ids.push(digest);
+            if outbox.ids() > SEARCHED_IDS_MAX {
+                send_ids.extend(tables.known_ids(&chat, &outbox));
             }
         }
         // All at once: that is faster, and the tree's nodes are full.

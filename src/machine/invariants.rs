@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::command::{QueueKind, SessionKind};
+use super::facts::PrefixId;
 use super::index::Index;
 use super::state::Machine;
-use super::tables::{PrefixId, TicketKey};
+use super::tables::TicketKey;
 use crate::types::Prefix;
 
 impl Machine {
@@ -136,6 +137,8 @@ impl Machine {
             assert!(kept <= u64::from(outbox.keep), "{chat:?} lists no more than it keeps");
             listed += outbox.last + 1 - outbox.first;
             known += outbox.first - outbox.known;
+            let ids: BTreeSet<_> = self.tables.known_ids(&chat.clone().into(), &outbox).collect();
+            assert_eq!(ids.len() as u64, outbox.ids(), "{chat:?} knows each id once");
             let entries = self.outbox(prefix, &chat.chat, 0, usize::MAX);
             let numbers = entries.iter().map(|entry| entry.number);
             assert!(numbers.eq(outbox.first..=outbox.last), "{chat:?} has no gap");
@@ -158,7 +161,7 @@ impl Machine {
         }
         assert_eq!(listed, self.tables.entries.len(), "every entry is some outbox's");
         assert_eq!(known, self.tables.sent_ids.len(), "every known id is some outbox's");
-        assert_eq!(listed + known, self.index.send_ids.len() as u64, "ids are known once");
+        assert!(self.tables.outboxes_are_whole(), "no outbox misses an entry");
     }
 
     fn check_rest(&self) {

@@ -7,10 +7,11 @@
 use std::sync::Arc;
 
 use super::command::{Command, IdempotencyKey};
+use super::facts::PrefixId;
 use super::limits::{SWEEP_MAX, check_key};
 use super::reply::{Effect, Limit, Reply};
 use super::state::Machine;
-use super::tables::{KeyedReply, PrefixId};
+use super::tables::KeyedReply;
 
 impl Machine {
     pub(crate) fn keyed(

@@ -22,6 +22,7 @@
 //! | `rekey` | a chat's key that changes |
 //! | `views` | the reading side |
 //! | `table`, `tables`, `index` | how the state is kept |
+//! | `paged`, `facts` | tables whose bodies leave memory, and what stays of their records |
 //! | `stored`, `encoding`, `digest` | how it is written down |
 //! | `level`, `levels` | which programs understand what |
 //! | `invariants` | what must hold after every apply |
@@ -34,6 +35,7 @@ pub(crate) mod commit;
 pub(crate) mod dedupe;
 pub(crate) mod digest;
 pub(crate) mod encoding;
+pub(crate) mod facts;
 pub(crate) mod index;
 pub(crate) mod interruptions;
 pub(crate) mod invariants;
@@ -44,7 +46,7 @@ pub(crate) mod levels;
 pub(crate) mod limits;
 pub(crate) mod locks;
 pub(crate) mod outbox;
-pub(crate) mod packed_entry;
+pub(crate) mod paged;
 pub(crate) mod processes;
 pub(crate) mod queues;
 pub(crate) mod records;

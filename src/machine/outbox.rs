@@ -12,16 +12,53 @@ use std::sync::Arc;
 
 use super::command::{Outgoing, SessionKind};
 use super::commit::Acting;
-use super::index::send_digest;
-use super::packed_entry::PackedEntry;
+use super::digest::Digest;
+use super::facts::{ChatName, EntryFacts, EntryKey, Outbox, PrefixId, send_digest};
+use super::index::SEARCHED_IDS_MAX;
+use super::paged::Fetch;
 use super::records::OutboxEntry;
 use super::reply::{Effect, Reply};
 use super::state::Machine;
-use super::tables::{ChatName, EntryKey, Outbox, PrefixId};
+use super::tables::Tables;
 use crate::types::{Incarnation, Prefix};
 
 /// How many ids of a chat's newest entries are known, listed or not.
 const IDS_MAX: u64 = 1_000;
+// So an outbox that has become too long to be searched stays so.
+const _: () = assert!(IDS_MAX > SEARCHED_IDS_MAX);
+
+impl Tables {
+    /// The ids that an outbox knows.
+    pub(crate) fn known_ids(
+        &self,
+        chat: &Arc<ChatName>,
+        outbox: &Outbox,
+    ) -> impl Iterator<Item = Digest> + use<'_> {
+        let (unlisted, listed) = (outbox.first - outbox.known, outbox.last + 1 - outbox.first);
+        // A table is not looked into for nothing.
+        let old = (unlisted > 0).then(|| {
+            self.sent_ids.encoded_facts(&chat.entry(outbox.known)).take(unlisted as usize)
+        });
+        let new = (listed > 0)
+            .then(|| self.entries.encoded_facts(&chat.entry(outbox.first)).take(listed as usize));
+        let all = old.into_iter().flatten().chain(new.into_iter().flatten());
+        all.filter_map(|facts| facts.first_chunk().copied())
+    }
+
+    /// Whether every outbox has the entries and ids that it counts.
+    pub(crate) fn outboxes_are_whole(&self) -> bool {
+        let mut unlisted = self.sent_ids.iter().map(|(key, _)| key);
+        let mut listed = self.entries.iter().map(|(key, _)| key);
+        self.outboxes.iter().all(|(chat, Outbox { known, first, last, .. })| {
+            let is = |key: Option<EntryKey>, number| {
+                key.is_some_and(|key| *key.chat == chat && key.number == number)
+            };
+            last.checked_add(1).is_some_and(|next| (known..=next).contains(&first))
+                && (known..first).all(|number| is(unlisted.next(), number))
+                && (first..=last).all(|number| is(listed.next(), number))
+        })
+    }
+}
 
 impl Machine {
     /// Adds an entry the draft found room for. The prefix is interned.
@@ -34,7 +71,7 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) {
         let prefix_id = self.prefix_id(prefix).expect("the caller interned it");
-        let name = ChatName { prefix: prefix_id, chat: chat.to_owned() };
+        let name = Arc::new(ChatName { prefix: prefix_id, chat: chat.to_owned() });
         let entry = OutboxEntry {
             number: 0,
             id: send.id.clone(),
@@ -53,7 +90,7 @@ impl Machine {
     /// it where nobody is to send yet.
     pub(crate) fn append(
         &mut self,
-        name: &ChatName,
+        name: &Arc<ChatName>,
         prefix: &Prefix,
         entry: OutboxEntry,
         sender: Option<Incarnation>,
@@ -61,19 +98,17 @@ impl Machine {
     ) {
         let OutboxEntry { unsent: deliver, keep, .. } = entry;
         self.reap_outbox(name, effects);
-        if !self.index.send_ids.insert(send_digest(name, &entry.id)) {
+        let (id, found) = (send_digest(name, &entry.id), self.tables.outboxes.get(name));
+        if found.is_some_and(|outbox| self.knows_id(name, &outbox, &id)) {
             return;
         }
-        let chat_name = match self.tables.outboxes.get_key(name) {
-            Some(shared) => shared.clone(),
-            None => {
-                let shared = Arc::new(name.clone());
-                let empty = Outbox { first: 1, known: 1, ..Outbox::default() };
-                self.tables.outboxes.insert(shared.clone(), empty);
-                shared
-            }
-        };
-        let outbox = self.tables.outboxes.get_mut(&chat_name).expect("found or put there above");
+        let mut outbox = found.unwrap_or(Outbox { first: 1, known: 1, ..Outbox::default() });
+        if outbox.ids() == SEARCHED_IDS_MAX {
+            self.index.send_ids.extend(self.tables.known_ids(name, &outbox));
+        }
+        if outbox.ids() >= SEARCHED_IDS_MAX {
+            self.index.send_ids.insert(id);
+        }
         outbox.last += 1;
         outbox.keep = keep;
         let number = outbox.last;
@@ -81,21 +116,29 @@ impl Machine {
         if was_idle && !deliver {
             outbox.sent = number;
         }
-        let entry = PackedEntry::new(&OutboxEntry { number, ..entry });
+        let (facts, body) = EntryFacts::of(id, OutboxEntry { number, ..entry });
+        self.tables.entries.set_with_body(&name.entry(number), &facts, &body);
         let owner = outbox.owner;
-        self.tables.entries.insert(EntryKey { chat: chat_name.clone(), number }, entry);
-        self.trim(&chat_name);
+        outbox.owner = owner.or(sender.filter(|_| deliver));
+        self.trim_and_store(name, outbox);
         effects.push(Effect::Replied { prefix: prefix.clone(), chat: name.chat.clone() });
         match (deliver, owner) {
             (true, None) => {
-                self.index.orphan_outboxes.remove(&chat_name);
-                self.set_outbox_owner(&chat_name, sender, effects);
+                self.index.orphan_outboxes.remove(name);
+                self.tell_outbox_owner(name, sender, effects);
             }
             (true, Some(session)) => {
                 let (prefix, chat) = (prefix.clone(), name.chat.clone());
                 effects.push(Effect::OutboxReady { session, prefix, chat });
             }
             (false, _) => {}
+        }
+    }
+
+    pub(crate) fn knows_id(&self, chat: &Arc<ChatName>, outbox: &Outbox, id: &Digest) -> bool {
+        match outbox.ids() > SEARCHED_IDS_MAX {
+            true => self.index.send_ids.contains(id),
+            false => self.tables.known_ids(chat, outbox).any(|known| known == *id),
         }
     }
 
@@ -124,8 +167,17 @@ impl Machine {
         owner: Option<Incarnation>,
         effects: &mut Vec<Effect>,
     ) {
-        let outbox = self.tables.outboxes.get_mut(chat).expect("an owned outbox exists");
-        outbox.owner = owner;
+        let outbox = self.tables.outboxes.get(chat).expect("an owned outbox exists");
+        self.tables.outboxes.set(chat, &Outbox { owner, ..outbox });
+        self.tell_outbox_owner(chat, owner, effects);
+    }
+
+    fn tell_outbox_owner(
+        &mut self,
+        chat: &Arc<ChatName>,
+        owner: Option<Incarnation>,
+        effects: &mut Vec<Effect>,
+    ) {
         match owner.and_then(|owner| Some((owner, self.index.holdings.get_mut(&owner)?))) {
             Some((session, holdings)) => {
                 holdings.outboxes.insert(chat.clone());
@@ -150,29 +202,24 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) -> Reply {
         let Some(prefix_id) = self.acting(session, prefix) else { return Reply::SessionExpired };
-        let name = ChatName { prefix: prefix_id, chat: chat.to_owned() };
-        self.reap_outbox(&name, effects);
-        let Some(chat) = self.tables.outboxes.get_key(&name).cloned() else {
-            return Reply::NotYours;
-        };
-        let Some(outbox) = self.tables.outboxes.get(&chat) else { return Reply::NotYours };
+        let chat = Arc::new(ChatName { prefix: prefix_id, chat: chat.to_owned() });
+        self.reap_outbox(&chat, effects);
+        let Some(mut outbox) = self.tables.outboxes.get(&chat) else { return Reply::NotYours };
         if outbox.owner != Some(session) {
             return Reply::NotYours;
         }
         let (mut sent, last) = (outbox.sent, outbox.last);
         while sent < last {
-            let key = EntryKey { chat: chat.clone(), number: sent + 1 };
+            let key = chat.entry(sent + 1);
             let entry = self.tables.entries.get(&key).expect("unsent entries are listed");
-            if entry.view().unsent {
+            if entry.unsent {
                 if sent >= up_to {
                     break;
                 }
-                let entry = self.tables.entries.get_mut(&key).expect("it was there above");
-                entry.mark_sent();
+                self.tables.entries.set(&key, &EntryFacts { unsent: false, ..entry });
             }
             sent += 1;
         }
-        let outbox = self.tables.outboxes.get_mut(&chat).expect("it was there above");
         outbox.sent = sent;
         if sent == last {
             outbox.owner = None;
@@ -180,7 +227,7 @@ impl Machine {
                 holdings.outboxes.remove(&chat);
             }
         }
-        self.trim(&chat);
+        self.trim_and_store(&chat, outbox);
         if sent < last {
             self.outbox_ready(&chat, session, effects);
         }
@@ -188,20 +235,18 @@ impl Machine {
     }
 
     /// Takes entries that are no longer listed out, and forgets ids that are too old.
-    fn trim(&mut self, chat: &Arc<ChatName>) {
-        let outbox = self.tables.outboxes.get_mut(chat).expect("the caller found it");
-        let Outbox { last, sent, first, known, keep, .. } = *outbox;
+    fn trim_and_store(&mut self, chat: &Arc<ChatName>, outbox: Outbox) {
+        let Outbox { last, sent, first, known, keep, .. } = outbox;
         let listed = first.max((sent + 1).saturating_sub(u64::from(keep)));
         let remembered = known.max((last + 1).saturating_sub(IDS_MAX)).min(listed);
-        outbox.first = listed;
-        outbox.known = remembered;
+        self.tables.outboxes.set(chat, &Outbox { first: listed, known: remembered, ..outbox });
         for number in first..listed {
-            let key = EntryKey { chat: chat.clone(), number };
+            let key = chat.entry(number);
             let entry = self.tables.entries.remove(&key).expect("a listed entry exists");
-            self.tables.sent_ids.insert(key, send_digest(chat, entry.view().id));
+            self.tables.sent_ids.set(&key, &entry.id);
         }
         for number in known..remembered {
-            let key = EntryKey { chat: chat.clone(), number };
+            let key = chat.entry(number);
             let digest = self.tables.sent_ids.remove(&key).expect("a known id is stored");
             self.index.send_ids.remove(&digest);
         }
@@ -213,7 +258,8 @@ impl Machine {
         self.tables.outboxes.get(&name)?.owner.filter(|owner| !self.left_something(*owner))
     }
 
-    /// A chat's listed outbox entries with a number above `after`, in order.
+    /// A chat's listed outbox entries with a number above `after`, in order. On a node, they may have to be read
+    /// from disk.
     pub fn outbox(
         &self,
         prefix: &Prefix,
@@ -221,14 +267,28 @@ impl Machine {
         after: u64,
         limit: usize,
     ) -> Vec<OutboxEntry> {
-        let Some(prefix) = self.prefix_id(prefix) else { return Vec::new() };
-        let name = ChatName { prefix, chat: chat.to_owned() };
-        let Some(chat) = self.tables.outboxes.get_key(&name) else { return Vec::new() };
-        let Some(outbox) = self.tables.outboxes.get(chat) else { return Vec::new() };
-        let numbers = outbox.first.max(after.saturating_add(1))..=outbox.last;
-        let entries = numbers
-            .take(limit)
-            .filter_map(|number| self.tables.entries.get(&EntryKey { chat: chat.clone(), number }));
-        entries.map(PackedEntry::unpack).collect()
+        self.fetch_outbox(prefix, chat, after, limit).wait()
+    }
+
+    pub(crate) fn fetch_outbox(
+        &self,
+        prefix: &Prefix,
+        chat: &str,
+        after: u64,
+        limit: usize,
+    ) -> Fetch<Vec<OutboxEntry>> {
+        let Some(prefix) = self.prefix_id(prefix) else { return Fetch::Ready(Vec::new()) };
+        self.fetch_entries(&Arc::new(ChatName { prefix, chat: chat.to_owned() }), after, limit)
+    }
+
+    pub(crate) fn fetch_entries(
+        &self,
+        chat: &Arc<ChatName>,
+        after: u64,
+        limit: usize,
+    ) -> Fetch<Vec<OutboxEntry>> {
+        let entries = self.tables.entries.range(&chat.entry(after.saturating_add(1)));
+        let entries = entries.take_while(|(key, ..)| key.chat == *chat).take(limit);
+        Fetch::all(entries.map(|(_, facts, body)| (facts, body)).collect(), EntryFacts::into_entry)
     }
 }

@@ -13,18 +13,19 @@
 //! * Nothing remembers who held the old key, so no replica's memory of it is fresh (guarantee C2).
 //! * What waits, and what is still to be sent, is whose the new key's is, where its channel has an owner (from
 //!   [`LEVEL_REKEY_HOME`] on; before, it stayed with whoever had it).
+//! * It is the one command that may read from disk: the bodies of the rows and replies that it moves.
 //! * Where both keys have a row, nothing is done, or the new key's stays: the caller says which.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 use super::command::{QueueKey, QueueKind, RowKey, Table};
+use super::facts::{ChatName, PrefixId};
 use super::levels::LEVEL_REKEY_HOME;
 use super::limits::check_key;
 use super::records::{JournalRecord, OutboxEntry};
 use super::reply::{Effect, Grant, Limit, Reply};
 use super::state::Machine;
-use super::tables::{ChatName, EntryKey, PrefixId, TicketKey};
+use super::tables::TicketKey;
 use crate::types::{Prefix, TicketId};
 
 /// What is below a key, under another.
@@ -126,15 +127,12 @@ impl Machine {
         let mut moves = Vec::new();
         for table in [Table::Checkpoint, Table::Chat] {
             let key = |key: &str| RowKey { table, prefix: way.prefix.clone(), key: key.to_owned() };
-            let first = Bound::Included(Arc::new(key(way.from)));
-            let found = self.tables.rows.range((first, Bound::Unbounded));
+            let found = self.tables.rows.range(&key(way.from));
             let within = |row: &RowKey| {
                 row.table == table && row.prefix == *way.prefix && row.key.starts_with(way.from)
             };
-            let found = found.map(|(row, _)| row).take_while(|row| within(row));
-            moves.extend(
-                found.filter_map(|row| Some((RowKey::clone(row), key(&way.of(&row.key)?)))),
-            );
+            let found = found.map(|(row, ..)| row).take_while(within);
+            moves.extend(found.filter_map(|row| Some((row.clone(), key(&way.of(&row.key)?)))));
         }
         let user = |name: &String| RowKey {
             table: Table::User,
@@ -158,12 +156,11 @@ impl Machine {
     }
 
     fn outboxes_to_move(&self, prefix: PrefixId, way: &Move<'_>) -> Vec<(Arc<ChatName>, String)> {
-        let chats = self.tables.outboxes.iter().map(|(chat, _)| chat);
-        let own = chats.filter(|chat| chat.prefix == prefix);
-        let mut found: Vec<_> =
-            own.filter_map(|chat| Some((chat.clone(), way.of(&chat.chat)?))).collect();
-        found.sort();
-        found
+        let first = ChatName { prefix, chat: way.from.to_owned() };
+        let chats = self.tables.outboxes.range(&first).map(|(chat, ..)| chat);
+        let chats =
+            chats.take_while(|chat| chat.prefix == prefix && chat.chat.starts_with(way.from));
+        chats.filter_map(|chat| way.of(&chat.chat).map(|name| (Arc::new(chat), name))).collect()
     }
 
     /// Tickets of a queue that have a journaled message.
@@ -180,12 +177,12 @@ impl Machine {
     /// Moves a row, with a revision of its own and what is left of its time. The one that is there
     /// stays.
     fn move_row(&mut self, old: &RowKey, new: &RowKey, effects: &mut Vec<Effect>) {
-        let Some(row) = self.live_row(old).cloned() else { return };
+        let Some(row) = self.row(old) else { return };
         self.delete_row(old, effects);
         if self.live_row(new).is_none() {
             let now_ms = self.tables.meta.now_ms;
             let ttl_ms = row.expires_ms.map(|expires| expires.saturating_sub(now_ms));
-            self.put_row(new, &row.value.0, ttl_ms, effects);
+            self.put_row(new, &row.value, ttl_ms, effects);
         }
     }
 
@@ -257,7 +254,7 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) {
         let (entries, owner) = self.take_outbox(from);
-        let to = ChatName { prefix: from.prefix, chat: name };
+        let to = Arc::new(ChatName { prefix: from.prefix, chat: name });
         let unsent = |entry: &OutboxEntry| entry.unsent;
         let waits = self.tables.outboxes.get(&to).is_some_and(|outbox| outbox.sent < outbox.last);
         let is_owned =
@@ -296,22 +293,18 @@ impl Machine {
         &mut self,
         chat: &Arc<ChatName>,
     ) -> (Vec<OutboxEntry>, Option<crate::types::Incarnation>) {
+        let entries = self.fetch_entries(chat, 0, usize::MAX).wait();
         let outbox = self.tables.outboxes.remove(chat).expect("the caller found it");
         match outbox.owner.and_then(|owner| self.index.holdings.get_mut(&owner)) {
             Some(holdings) => drop(holdings.outboxes.remove(chat)),
             None => drop(self.index.orphan_outboxes.remove(chat)),
         }
-        let mut entries = Vec::new();
         for number in outbox.known..=outbox.last {
-            let key = EntryKey { chat: chat.clone(), number };
+            let key = chat.entry(number);
             let digest = if number < outbox.first {
                 self.tables.sent_ids.remove(&key).expect("a known id is stored")
             } else {
-                let entry = self.tables.entries.remove(&key).expect("a listed entry exists");
-                let entry = entry.unpack();
-                let digest = super::index::send_digest(chat, &entry.id);
-                entries.push(entry);
-                digest
+                self.tables.entries.remove(&key).expect("a listed entry exists").id
             };
             self.index.send_ids.remove(&digest);
         }

@@ -4,19 +4,18 @@
 //! deleted and made again (guarantee K6). A row whose end has passed counts as absent at once; it is
 //! removed a little later, a bounded number an apply.
 
-use std::sync::Arc;
-
 use super::command::RowKey;
+use super::facts::RowFacts;
 use super::limits::SWEEP_MAX;
+use super::paged::{Fetch, PackedKey};
 use super::records::Row;
 use super::reply::Effect;
 use super::state::Machine;
-use super::tables::{Payload, StoredRow};
 use crate::types::Revision;
 
 impl Machine {
     /// A row as long as it has not ended.
-    pub(crate) fn live_row(&self, key: &RowKey) -> Option<&StoredRow> {
+    pub(crate) fn live_row(&self, key: &RowKey) -> Option<RowFacts> {
         self.tables.rows.get(key).filter(|row| !self.has_ended(row.expires_ms))
     }
 
@@ -34,28 +33,23 @@ impl Machine {
         self.tables.meta.revision += 1;
         let revision = Revision(self.tables.meta.revision);
         let expires_ms = ttl_ms.map(|ttl| self.tables.meta.now_ms.saturating_add(ttl));
-        let shared = match self.tables.rows.get_key(key) {
-            Some(shared) => shared.clone(),
-            None => Arc::new(key.clone()),
-        };
-        let row = StoredRow { value: Payload(value.into()), revision, expires_ms };
-        if let Some(old) = self.tables.rows.insert(shared.clone(), row)
+        let (facts, body) = RowFacts::of(key, value, revision, expires_ms);
+        if let Some(old) = self.tables.rows.set_with_body(key, &facts, body)
             && let Some(expires) = old.expires_ms
         {
-            self.index.row_ends.remove(&(expires, shared.clone()));
+            self.index.row_ends.remove(&(expires, key.pack().into()));
         }
         if let Some(expires) = expires_ms {
-            self.index.row_ends.insert((expires, shared));
+            self.index.row_ends.insert((expires, key.pack().into()));
         }
         effects.push(Effect::RowChanged(key.clone()));
         revision
     }
 
     pub(crate) fn delete_row(&mut self, key: &RowKey, effects: &mut Vec<Effect>) {
-        let Some(shared) = self.tables.rows.get_key(key).cloned() else { return };
         if let Some(old) = self.tables.rows.remove(key) {
             if let Some(expires) = old.expires_ms {
-                self.index.row_ends.remove(&(expires, shared));
+                self.index.row_ends.remove(&(expires, key.pack().into()));
             }
             effects.push(Effect::RowChanged(key.clone()));
         }
@@ -63,34 +57,42 @@ impl Machine {
 
     pub(crate) fn sweep_rows(&mut self, effects: &mut Vec<Effect>) {
         for _ in 0..SWEEP_MAX {
-            let Some((expires, key)) = self.index.row_ends.first().cloned() else { return };
-            if !self.has_ended(Some(expires)) {
+            let Some((expires, key)) = self.index.row_ends.first() else { return };
+            if !self.has_ended(Some(*expires)) {
                 return;
             }
-            self.delete_row(&key, effects);
+            self.delete_row(&RowKey::unpack(key), effects);
         }
     }
 
-    /// A row, unless it has ended.
+    /// A row, unless it has ended. On a node, its value may have to be read from disk.
     pub fn row(&self, key: &RowKey) -> Option<Row> {
-        self.live_row(key).map(view)
+        self.fetch_row(key).wait()
+    }
+
+    pub(crate) fn fetch_row(&self, key: &RowKey) -> Fetch<Option<Row>> {
+        let found =
+            self.tables.rows.get_with_body(key).filter(|(row, _)| !self.has_ended(row.expires_ms));
+        Fetch::all(Vec::from_iter(found), RowFacts::into_row).map(|mut rows| rows.pop())
     }
 
     /// Up to `limit` rows of a table and prefix after `after`, in key order, ended ones left out.
     /// `first` itself is left out where `after` is set.
     pub fn scan(&self, first: &RowKey, after: bool, limit: usize) -> Vec<(RowKey, Row)> {
-        use std::ops::Bound;
-        let first = Arc::new(first.clone());
-        let start =
-            if after { Bound::Excluded(first.clone()) } else { Bound::Included(first.clone()) };
-        let found = self.tables.rows.range((start, Bound::Unbounded));
-        let same = |key: &RowKey| key.table == first.table && key.prefix == first.prefix;
-        let rows = found.take_while(|(key, _)| same(key));
-        let rows = rows.filter(|(_, row)| !self.has_ended(row.expires_ms)).take(limit);
-        rows.map(|(key, row)| (RowKey::clone(key), view(row))).collect()
+        self.fetch_rows(first, after, limit).wait()
     }
-}
 
-fn view(row: &StoredRow) -> Row {
-    Row { value: row.value.0.to_vec(), revision: row.revision, expires_ms: row.expires_ms }
+    pub(crate) fn fetch_rows(
+        &self,
+        first: &RowKey,
+        after: bool,
+        limit: usize,
+    ) -> Fetch<Vec<(RowKey, Row)>> {
+        let rows = self.tables.rows.range(first).skip_while(|(key, ..)| after && key == first);
+        let rows =
+            rows.take_while(|(key, ..)| key.table == first.table && key.prefix == first.prefix);
+        let rows = rows.filter(|(_, row, _)| !self.has_ended(row.expires_ms)).take(limit);
+        let rows = rows.map(|(key, row, body)| ((key, row), body)).collect();
+        Fetch::all(rows, |(key, row), body| (key, row.into_row(body)))
+    }
 }

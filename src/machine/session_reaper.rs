@@ -18,12 +18,15 @@
 //! * Nothing is ever given to a session that has ended.
 //! * A group does so from [`LEVEL_SLICES`] on: programs that do not know it would apply another end.
 
+use std::sync::Arc;
+
 use super::command::{Authority, Op, QueueKey};
+use super::facts::ChatName;
 use super::index::{Holdings, turn_of};
 use super::levels::LEVEL_SLICES;
 use super::reply::{Effect, EndReason};
 use super::state::Machine;
-use super::tables::{ChatName, TicketKey};
+use super::tables::TicketKey;
 use crate::types::Incarnation;
 
 /// What the sessions that one entry ends may leave, tickets and outboxes, and still end with it. This
@@ -184,7 +187,7 @@ impl Machine {
         if !self.is_ending() {
             return;
         }
-        let Some(chat) = self.tables.outboxes.get_key(name).cloned() else { return };
+        let chat = Arc::new(name.clone());
         let Some(owner) = self.tables.outboxes.get(&chat).and_then(|outbox| outbox.owner) else {
             return;
         };

@@ -14,11 +14,12 @@ use std::sync::Arc;
 
 use super::command::{QueueKey, SessionKind};
 use super::digest;
+use super::facts::{ChatName, PrefixId};
 use super::index::Holdings;
 use super::limits::check_key;
 use super::reply::{Effect, EndReason, Limit, Reply};
 use super::state::Machine;
-use super::tables::{ChatName, PrefixId, Session, TicketKey};
+use super::tables::{Session, TicketKey};
 use crate::types::{Incarnation, NodeId, Prefix};
 
 impl Machine {

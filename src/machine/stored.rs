@@ -10,14 +10,16 @@
 //! Integers are little-endian; the checksum covers everything before it.
 
 use std::io::{Read, Write};
+use std::sync::Arc;
 
 use super::digest;
 use super::encoding::VALUE_LEN_MAX;
 use super::index::{Index, Progress};
 use super::levels::LEVEL;
+use super::paged::{Extent, Location, PageSink, Tree};
 use super::records::{Limits, LoadError};
 use super::state::Machine;
-use super::tables::{FrozenTables, Meta, SavePointTables, Tables};
+use super::tables::{FrozenTables, Meta, PAGED, SavePointTables, Tables};
 
 const MAGIC: &[u8; 8] = b"BOTMESHS";
 const VERSION: u16 = 1;
@@ -48,6 +50,14 @@ impl Machine {
     /// Takes what changed since the last save point (or since loading). Cheap; encode off the runtime.
     pub fn save_point(&mut self) -> SavePoint {
         SavePoint { tables: self.tables.save_point() }
+    }
+
+    /// The same for an owner who saves paged tables by [`Frozen::write_pages`], and of the save point only
+    /// [`SavePoint::unpaged_records`].
+    pub(crate) fn save_point_in_pages(&mut self) -> (SavePoint, Frozen) {
+        let changes = self.save_point();
+        self.tables.forget_bases();
+        (changes, self.freeze())
     }
 
     /// The name it was released with.
@@ -105,19 +115,26 @@ impl Machine {
 }
 
 /// A state being read.
-struct Loading {
+pub(crate) struct Loading {
     tables: Tables,
     meta: Option<Meta>,
     /// The first fault. It is told at the end, for the agreed level may say what it means.
     fault: Option<LoadError>,
+    /// Paged tables came as pages, which this node wrote of a state that it had checked.
+    is_paged: bool,
 }
 
 impl Loading {
-    fn new() -> Self {
-        Self { tables: Tables::new(Meta::new(Limits::default())), meta: None, fault: None }
+    pub(crate) fn new() -> Self {
+        Self {
+            tables: Tables::new(Meta::new(Limits::default())),
+            meta: None,
+            fault: None,
+            is_paged: false,
+        }
     }
 
-    fn take(&mut self, key: &[u8], value: &[u8]) {
+    pub(crate) fn take(&mut self, key: &[u8], value: &[u8]) {
         match self.tables.load(key, value) {
             Ok(Some(meta)) => self.meta = Some(meta),
             Ok(None) => {}
@@ -126,7 +143,18 @@ impl Loading {
         }
     }
 
-    fn finish(mut self) -> Result<Machine, LoadError> {
+    /// Takes the next branch of a paged table.
+    pub(crate) fn take_branch(&mut self, tag: u8, heads: Vec<(Vec<u8>, Extent)>) {
+        self.is_paged = true;
+        let fault = match self.tables.tree_mut(tag).map(|tree| tree.load_branch(heads)) {
+            Some(Some(())) => return,
+            Some(None) => LoadError::Corrupt(format!("a page of table {tag} has no head")),
+            None => LoadError::Newer(format!("it has pages of a table {tag}")),
+        };
+        self.fault.get_or_insert(fault);
+    }
+
+    pub(crate) fn finish(mut self) -> Result<Machine, LoadError> {
         let level = self.tables.level();
         if level > LEVEL {
             let why = format!("its group has agreed on level {level}; this program knows {LEVEL}");
@@ -137,6 +165,9 @@ impl Loading {
         }
         let no_counters = || LoadError::Corrupt("it has no record of its counters".into());
         self.tables.meta = self.meta.ok_or_else(no_counters)?;
+        if !self.is_paged && !self.tables.outboxes_are_whole() {
+            return Err(LoadError::Corrupt("an outbox misses an entry".into()));
+        }
         let index = Index::build(&mut self.tables)?;
         self.tables.mark_clean();
         Ok(Machine { tables: self.tables, index, progress: Progress::default() })
@@ -154,7 +185,7 @@ impl Frozen {
         put(MAGIC)?;
         put(&VERSION.to_le_bytes())?;
         put(&self.tables.len().to_le_bytes())?;
-        for (key, value) in self.tables.records() {
+        for (key, value) in self.tables.records(&[]) {
             put(&length(&key).to_le_bytes())?;
             put(&length(&value).to_le_bytes())?;
             put(&key)?;
@@ -165,12 +196,58 @@ impl Frozen {
 
     /// All records in order, as [`Machine::from_records`] takes them.
     pub fn records(&self) -> Box<dyn Iterator<Item = (Vec<u8>, Vec<u8>)> + '_> {
-        self.tables.records()
+        self.tables.records(&[])
+    }
+
+    /// The records of the tables that are not paged.
+    pub(crate) fn unpaged_records(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+        self.tables.records(PAGED)
+    }
+
+    /// About what the other tables take on disk.
+    pub(crate) fn page_bytes(&self) -> u64 {
+        self.tables.trees().map(|(_, tree)| tree.bytes()).sum()
+    }
+
+    /// Writes the pages that `sink` lacks.
+    pub(crate) fn write_pages<S: PageSink>(&self, sink: &mut S) -> Result<SavedPages, S::Error> {
+        let trees =
+            self.tables.trees().map(|(tag, tree)| Ok((tag, tree.clone(), tree.write(tag, sink)?)));
+        Ok(SavedPages { trees: trees.collect::<Result<_, _>>()?, evicted: 0, from: Arc::default() })
     }
 
     /// Hash of the logical state: equal states on all nodes have equal hashes.
     pub fn hash(&self) -> u64 {
         self.tables.hash()
+    }
+}
+
+/// Pages that were written, until the machine has let go of their bodies.
+#[derive(Debug)]
+pub(crate) struct SavedPages {
+    /// Each table's tag, and the table before and after.
+    trees: Vec<(u8, Tree, Tree)>,
+    /// How many of them are done, and where in the next to go on.
+    evicted: usize,
+    from: Arc<[u8]>,
+}
+
+impl SavedPages {
+    /// Each branch: its table, its lower bound, and where its pages are.
+    pub(crate) fn directory(&self) -> impl Iterator<Item = (u8, &[u8], Vec<Location>)> {
+        self.trees
+            .iter()
+            .flat_map(|(tag, _, saved)| saved.directory().map(|(low, pages)| (*tag, low, pages)))
+    }
+
+    /// Takes some bodies out of the machine's memory; whether there is more to do.
+    pub(crate) fn evict_some(&mut self, machine: &mut Machine) -> bool {
+        let Some((tag, before, saved)) = self.trees.get(self.evicted) else { return false };
+        let next =
+            machine.tables.tree_mut(*tag).and_then(|tree| tree.evict(before, saved, &self.from));
+        self.evicted += usize::from(next.is_none());
+        self.from = next.unwrap_or_default();
+        true
     }
 }
 
@@ -186,7 +263,12 @@ fn length(bytes: &[u8]) -> u32 {
 impl SavePoint {
     /// The changed records: key, and the new value or `None` where deleted.
     pub fn records(&self) -> Box<dyn Iterator<Item = Change> + '_> {
-        self.tables.records()
+        self.tables.records(&[])
+    }
+
+    /// Those of the tables that are not paged.
+    pub(crate) fn unpaged_records(&self) -> impl Iterator<Item = Change> {
+        self.tables.records(PAGED)
     }
 
     /// Whether nothing changed.

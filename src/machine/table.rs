@@ -1,15 +1,17 @@
-//! The maps the state is made of.
+//! The maps of what is active: sessions, queues, tickets. What stays of a chat at rest is in [`super::paged`].
 //!
 //! Problem: a snapshot and a periodic save point each need the whole state as of one log entry, while the
 //! next entries are being applied; copying a million chats under the apply stalls every writer for
 //! hundreds of milliseconds.
 //!
-//! Idea: a table is a fixed number of shards, each an `Arc` of a map, and the shards stand in groups,
+//! Idea: a table is a number of shards, each an `Arc` of a map, and the shards stand in groups,
 //! each an `Arc` of its shards. Holding a table still clones the groups' `Arc`s; a later write copies
 //! the list of its group and the one shard it touches, once. Both are small at a million chats: one
 //! entry of the log may touch hundreds of shards right after a save point, and the next waits for all those
 //! copies. Beside each group stand the keys touched since the last save point, each with whether it existed at
 //! that save point, so a key that came and went in between leaves no record.
+//!
+//! A group begins with one shard and doubles them as it fills, so a small table stays in the processor's cache.
 //!
 //! A shard is a [`HashMap`], except where a table must be walked in order ([`Shelf`]): with keys
 //! that are strings behind pointers, each step of a sorted search is a miss of the cache, and
@@ -29,9 +31,11 @@ use std::sync::{Arc, OnceLock};
 
 use foldhash::fast::RandomState;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::digest;
-use super::encoding::{encode, encode_onto};
+use super::encoding::{decode, encode, record_key};
+use super::records::LoadError;
 
 /// A map by hash. Chats are named by strangers, so the hash is seeded in every process anew: nobody
 /// can choose names that collide, and an order that mattered after all would differ between nodes,
@@ -43,6 +47,9 @@ const ROOM_MIN: usize = 7;
 
 /// Shards of a group at the most; two in the machine's own tests, so that they have several groups.
 const GROUP: usize = if cfg!(test) { 2 } else { 64 };
+
+/// Records of a shard, on average, at which its group doubles them.
+const SHARD_RECORDS: usize = if cfg!(test) { 2 } else { 32 };
 
 /// What a shard has to be able to do.
 pub(crate) trait Shelf<K, V>: Clone + Default {
@@ -143,21 +150,25 @@ struct Shard<S> {
 struct Places {
     /// Seeded apart from the shards' own maps.
     spread: RandomState,
-    /// Shards of the table, and of each of its groups.
-    all: usize,
+    groups: usize,
+    /// The most shards of a group.
     each: usize,
 }
 
 impl Places {
-    /// The group of a key, and its shard there.
+    /// The group of a key, and the bits that pick its shard there.
     fn of<Q: Hash + ?Sized>(&self, key: &Q) -> (usize, usize) {
-        if self.all == 1 {
+        if self.groups * self.each == 1 {
             return (0, 0);
         }
-        // Both are powers of two.
-        let place = self.spread.hash_one(key) as usize & (self.all - 1);
-        (place / self.each, place & (self.each - 1))
+        let hash = self.spread.hash_one(key);
+        ((hash >> 32) as usize & (self.groups - 1), hash as usize)
     }
+}
+
+/// The shard that these bits pick. A group has a power of two of them.
+fn pick<S>(shards: &Shards<S>, bits: usize) -> &S {
+    &shards[bits & (shards.len() - 1)].map
 }
 
 /// A sharded, copy-on-write map that knows what changed since its last save point.
@@ -173,6 +184,7 @@ pub(crate) struct Table<K, V, S = Hashed<K, V>> {
 #[derive(Debug, Clone)]
 struct Group<K, V, S> {
     live: Shards<S>,
+    len: usize,
     /// Keys touched since the last save point → whether the last save point had them.
     touched: Hashed<K, bool>,
     value: PhantomData<V>,
@@ -201,18 +213,22 @@ struct SavePointGroup<K, S> {
 }
 
 impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
-    /// An empty table. `shards` is a power of two: many where a table grows with the chats, one
+    /// An empty table. `shards` at most, a power of two: many where a table grows with the chats, one
     /// where it is small or must be walked in order.
     pub(crate) fn new(shards: usize) -> Self {
         assert!(shards.is_power_of_two(), "a shard is picked by masking");
         let each = shards.min(GROUP);
         // All are one empty shard until something is put there.
-        let empty: Shards<S> = vec![Arc::default(); each].into();
-        let group =
-            || Group { live: empty.clone(), touched: Hashed::default(), value: PhantomData };
+        let empty: Shards<S> = [Arc::default()].into();
+        let group = || Group {
+            live: empty.clone(),
+            len: 0,
+            touched: Hashed::default(),
+            value: PhantomData,
+        };
         Self {
             groups: (0..shards / each).map(|_| group()).collect(),
-            places: Places { spread: RandomState::default(), all: shards, each },
+            places: Places { spread: RandomState::default(), groups: shards / each, each },
             len: 0,
             touched: false,
         }
@@ -227,8 +243,11 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
         K: Borrow<Q>,
         Q: Ord + Hash + ?Sized,
     {
+        if self.len == 0 {
+            return None;
+        }
         let (group, shard) = self.places.of(key);
-        self.groups[group].live[shard].map.find(key)
+        pick(&self.groups[group].live, shard).find(key)
     }
 
     pub(crate) fn get<Q>(&self, key: &Q) -> Option<&V>
@@ -264,7 +283,7 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
     {
         let (group, shard) = self.places.of(key);
         let group = &mut self.groups[group];
-        let (owned, _) = group.live[shard].map.find(key)?;
+        let (owned, _) = pick(&group.live, shard).find(key)?;
         if !group.touched.contains_key(key) {
             group.touched.insert(owned.clone(), true);
             self.touched = true;
@@ -276,20 +295,25 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
         let (group, shard) = self.places.of(&key);
         let group = &mut self.groups[group];
         if !group.touched.contains_key(&key) {
-            group.touched.insert(key.clone(), group.live[shard].map.find(&key).is_some());
+            group.touched.insert(key.clone(), pick(&group.live, shard).find(&key).is_some());
             self.touched = true;
         }
-        let old = group.shard_mut(shard).put(key, value);
+        let old = group.put(&self.places, shard, key, value);
         self.len += u64::from(old.is_none());
         old
     }
 
     /// Takes a record that is on disk already; whether its key is new.
-    pub(crate) fn load(&mut self, key: K, value: V) -> bool {
+    pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) -> Result<bool, LoadError>
+    where
+        K: DeserializeOwned,
+        V: DeserializeOwned,
+    {
+        let (key, value): (K, V) = (decode(key)?, decode(value)?);
         let (group, shard) = self.places.of(&key);
-        let is_new = self.groups[group].shard_mut(shard).put(key, value).is_none();
+        let is_new = self.groups[group].put(&self.places, shard, key, value).is_none();
         self.len += u64::from(is_new);
-        is_new
+        Ok(is_new)
     }
 
     pub(crate) fn remove<Q>(&mut self, key: &Q) -> Option<V>
@@ -300,7 +324,7 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
         let (group, shard) = self.places.of(key);
         let group = &mut self.groups[group];
         // Looked up first, so that removing what is absent copies no shard.
-        group.live[shard].map.find(key)?;
+        pick(&group.live, shard).find(key)?;
         let (key, old) = group.shard_mut(shard).take(key)?;
         match group.touched.entry(key) {
             Entry::Vacant(untouched) => drop(untouched.insert(true)),
@@ -309,6 +333,7 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
             Entry::Occupied(_) => {}
         }
         self.touched = true;
+        group.len -= 1;
         self.len -= 1;
         Some(old)
     }
@@ -349,9 +374,23 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
     }
 }
 
-impl<K, V, S: Clone> Group<K, V, S> {
+impl<K: Hash + Clone, V: Clone, S: Shelf<K, V>> Group<K, V, S> {
+    fn put(&mut self, places: &Places, shard: usize, key: K, value: V) -> Option<V> {
+        let old = self.shard_mut(shard).put(key, value);
+        self.len += usize::from(old.is_none());
+        if self.len > self.live.len() * SHARD_RECORDS && self.live.len() < places.each {
+            let twice = (0..self.live.len() * 2).map(|_| Arc::default()).collect();
+            let before = std::mem::replace(&mut self.live, twice);
+            for (key, value) in before.iter().flat_map(|shard| shard.map.all()) {
+                self.shard_mut(places.of(key).1).put(key.clone(), value.clone());
+            }
+        }
+        old
+    }
+
     /// A shard to change; copied first where somebody holds it still.
     fn shard_mut(&mut self, shard: usize) -> &mut S {
+        let shard = shard & (self.live.len() - 1);
         let shard = Arc::make_mut(&mut Arc::make_mut(&mut self.live)[shard]);
         shard.hash.take();
         &mut shard.map
@@ -412,7 +451,7 @@ impl<K: Ord + Hash + Serialize, V: Serialize, S: Shelf<K, V>> SavePointTable<K, 
         K: 'a,
     {
         let (_, shard) = self.places.of(key);
-        group.live[shard].map.find(key).map(|(_, value)| value)
+        pick(&group.live, shard).find(key).map(|(_, value)| value)
     }
 
     /// Records that changed, in key order: so the database reads and writes each of its pages once.
@@ -438,13 +477,6 @@ impl<K: Ord + Hash + Serialize, V: Serialize, S: Shelf<K, V>> SavePointTable<K, 
     }
 }
 
-fn record_key<K: Serialize>(tag: u8, key: &K) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(48);
-    bytes.push(tag);
-    encode_onto(key, &mut bytes);
-    bytes
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -452,7 +484,7 @@ mod tests {
     #[test]
     fn a_hash_reads_the_shards_that_changed_and_is_that_of_all_records() {
         let mut table: Table<u32, u32> = Table::new(16);
-        (0..1_000).for_each(|key| assert!(table.load(key, 0)));
+        (0..1_000).for_each(|key| assert!(table.insert(key, 0).is_none()));
         let changes: [fn(&mut Table<u32, u32>); 3] = [
             |table| assert_eq!(table.insert(7, 1), Some(0)),
             |table| *table.get_mut(&8).unwrap() = 2,
@@ -473,7 +505,7 @@ mod tests {
     #[test]
     fn a_range_is_in_order_across_shards() {
         let mut table: Table<u32, u32, BTreeMap<_, _>> = Table::new(16);
-        (0..1_000).for_each(|key| assert!(table.load(key, key + 1)));
+        (0..1_000).for_each(|key| assert!(table.insert(key, key + 1).is_none()));
         let found = table.range(100..900).map(|(key, value)| (*key, *value));
         assert!(found.eq((100..900).map(|key| (key, key + 1))));
         assert_eq!(table.range(1_000..).next(), None);

@@ -9,14 +9,15 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::command::{IdempotencyKey, QueueKey, RowKey, SessionKind};
+use super::command::{IdempotencyKey, QueueKey, SessionKind};
 use super::digest::Digest;
 use super::encoding::decode;
-use super::packed_entry::PackedEntry;
+use super::facts::{EntryFacts, Outbox, PrefixId, RowFacts, SeenMessage};
+use super::paged::{PagedChanges, PagedTable, Tree};
 use super::records::{JournalRecord, Limits, LoadError};
 use super::reply::{EndReason, Grant, Reply};
-use super::table::{FrozenTable, Hashed, SavePointTable, Table};
-use crate::types::{Fence, Incarnation, NodeId, Prefix, ProcessToken, Revision, TicketId};
+use super::table::{FrozenTable, SavePointTable, Table};
+use crate::types::{Fence, Incarnation, NodeId, Prefix, ProcessToken, TicketId};
 
 /// The counters and settings: one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,10 +38,6 @@ pub(crate) struct Meta {
     /// Machine time of the last [`super::reply::Effect::Mark`].
     pub(crate) mark_ms: u64,
 }
-
-/// Stands for a prefix inside the state, so that a ticket's key is two integers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct PrefixId(pub(crate) u32);
 
 /// What is kept of a prefix, for ever: its tickets are never numbered twice.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -129,24 +126,6 @@ impl<'de> Deserialize<'de> for Payload {
     }
 }
 
-/// A row.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct StoredRow {
-    pub(crate) value: Payload,
-    pub(crate) revision: Revision,
-    pub(crate) expires_ms: Option<u64>,
-}
-
-/// A message id seen.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct SeenMessage {
-    /// Hash of the body it came with.
-    pub(crate) body: u64,
-    pub(crate) seen_ms: u64,
-    /// Its number among all ids seen.
-    pub(crate) order: u64,
-}
-
 /// A journaled message that was being handled when a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Interrupted {
@@ -154,37 +133,6 @@ pub(crate) struct Interrupted {
     pub(crate) times: u32,
     /// A replica has said that it begins with it, and has its turn.
     pub(crate) begun: bool,
-}
-
-/// Names a chat's outbox.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct ChatName {
-    pub(crate) prefix: PrefixId,
-    pub(crate) chat: String,
-}
-
-/// Names one entry of it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct EntryKey {
-    pub(crate) chat: Arc<ChatName>,
-    pub(crate) number: u64,
-}
-
-/// A chat's outbox: entries `first..=last` are listed, those above `sent` have to be sent yet.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Outbox {
-    /// Number of the newest entry; 0 before the first.
-    pub(crate) last: u64,
-    /// Everything up to here was sent or needed no sending.
-    pub(crate) sent: u64,
-    /// The oldest entry listed.
-    pub(crate) first: u64,
-    /// The oldest number whose id is still known.
-    pub(crate) known: u64,
-    /// How many sent entries stay listed: the newest entry's wish.
-    pub(crate) keep: u32,
-    /// Who sends; set only while something is unsent.
-    pub(crate) owner: Option<Incarnation>,
 }
 
 /// Names a task.
@@ -213,30 +161,48 @@ pub(crate) struct KeyedReply {
     pub(crate) expires_ms: u64,
 }
 
+type SortedTable<K, V> = Table<K, V, BTreeMap<K, V>>;
+
+/// What a kind of table is when it is held still, and what its changes are.
+pub(crate) trait Forms {
+    type Frozen;
+    type Changes;
+}
+
+impl<K, V, S> Forms for Table<K, V, S> {
+    type Frozen = FrozenTable<K, V, S>;
+    type Changes = SavePointTable<K, V, S>;
+}
+
+impl<F> Forms for PagedTable<F> {
+    type Frozen = Tree;
+    type Changes = PagedChanges;
+}
+
 /// Defines the tables once, and from that all that must not forget one of them.
 macro_rules! tables {
-    ($($(#[$doc:meta])* $tag:literal $name:ident: $key:ty => $value:ty, $shelf:ident, $shards:expr $(, $share:ident)?;)*) => {
+    ($($(#[$doc:meta])* $tag:literal $name:ident: $table:ty $(, $shards:expr)?;)*) => {
         /// Every replicated table.
         #[derive(Debug, Clone)]
         pub(crate) struct Tables {
             pub(crate) meta: Meta,
             /// The counters as the last save point wrote them.
             meta_cut: Option<Meta>,
-            $($(#[$doc])* pub(crate) $name: Table<$key, $value, $shelf<$key, $value>>,)*
+            $($(#[$doc])* pub(crate) $name: $table,)*
         }
 
         /// Every table held still.
         #[derive(Debug, Clone)]
         pub(crate) struct FrozenTables {
             meta: Meta,
-            $($name: FrozenTable<$key, $value, $shelf<$key, $value>>,)*
+            $($name: <$table as Forms>::Frozen,)*
         }
 
         /// The changes of every table held still.
         #[derive(Debug)]
         pub(crate) struct SavePointTables {
             meta: Option<Meta>,
-            $($name: SavePointTable<$key, $value, $shelf<$key, $value>>,)*
+            $($name: <$table as Forms>::Changes,)*
         }
 
         impl Tables {
@@ -245,7 +211,7 @@ macro_rules! tables {
             pub(crate) const TAGS: &'static [u8] = &[META_TAG, $($tag),*];
 
             pub(crate) fn new(meta: Meta) -> Self {
-                Self { meta, meta_cut: None, $($name: Table::new($shards),)* }
+                Self { meta, meta_cut: None, $($name: <$table>::new($($shards)?),)* }
             }
 
             pub(crate) fn freeze(&self) -> FrozenTables {
@@ -273,9 +239,7 @@ macro_rules! tables {
                 match key {
                     [META_TAG] => return decode(value).map(Some),
                     $([$tag, key @ ..] => {
-                        let key = decode(key)?;
-                        $(let key = self.$share(key);)?
-                        if !self.$name.load(key, decode(value)?) {
+                        if !self.$name.load(key, value)? {
                             return Err(LoadError::Corrupt("a record comes twice".into()));
                         }
                     })*
@@ -295,11 +259,20 @@ macro_rules! tables {
                 1 $(+ self.$name.len())*
             }
 
-            /// All records, by table and key.
-            pub(crate) fn records(&self) -> Box<dyn Iterator<Item = (Vec<u8>, Vec<u8>)> + '_> {
+            /// All records but those of some tables, by table and key.
+            pub(crate) fn records(
+                &self,
+                but: &[u8],
+            ) -> Box<dyn Iterator<Item = (Vec<u8>, Vec<u8>)> + '_> {
                 let all = std::iter::once((vec![META_TAG], super::encoding::encode(&self.meta)));
-                $(let all = all.chain(Late::new(move || self.$name.records($tag)));)*
-                Box::new(all)
+                // A table is sorted only when its turn comes.
+                let tags: Vec<u8> = [$($tag),*].into_iter().filter(|tag| !but.contains(tag)).collect();
+                Box::new(all.chain(tags.into_iter().flat_map(|tag| -> Box<dyn Iterator<Item = _>> {
+                    match tag {
+                        $($tag => Box::new(self.$name.records(tag)),)*
+                        _ => Box::new(std::iter::empty()),
+                    }
+                })))
             }
 
             /// The hash of all records.
@@ -312,11 +285,18 @@ macro_rules! tables {
         impl SavePointTables {
             pub(crate) fn records(
                 &self,
+                but: &[u8],
             ) -> Box<dyn Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> + '_> {
                 let meta = self.meta.iter();
                 let all = meta.map(|meta| (vec![META_TAG], Some(super::encoding::encode(meta))));
-                $(let all = all.chain(Late::new(move || self.$name.records($tag)));)*
-                Box::new(all)
+                // A table is sorted only when its turn comes.
+                let tags: Vec<u8> = [$($tag),*].into_iter().filter(|tag| !but.contains(tag)).collect();
+                Box::new(all.chain(tags.into_iter().flat_map(|tag| -> Box<dyn Iterator<Item = _>> {
+                    match tag {
+                        $($tag => Box::new(self.$name.records(tag)),)*
+                        _ => Box::new(std::iter::empty()),
+                    }
+                })))
             }
 
             pub(crate) fn is_empty(&self) -> bool {
@@ -326,12 +306,9 @@ macro_rules! tables {
     };
 }
 
-/// Shards of a table that grows with the chats; few in the machine's own tests, which walk all of
+/// Shards of a table that grows with the active chats; few in the machine's own tests, which walk all of
 /// them after every command.
 const MANY: usize = if cfg!(test) { 4 } else { 16_384 };
-
-/// Shards of one that grows with them too, and is looked through in order: in every shard.
-const SORTED: usize = if cfg!(test) { 4 } else { 1024 };
 
 /// Shards of a table that stays smaller.
 const FEW: usize = if cfg!(test) { 2 } else { 64 };
@@ -341,49 +318,49 @@ const META_TAG: u8 = 1;
 
 tables! {
     /// How often each node's data directory was opened, as far as its batches told.
-    2 clients: NodeId => u64, Hashed, 1;
+    2 clients: Table<NodeId, u64>, 1;
     /// The last answers of every lane.
-    3 lanes: (NodeId, u16) => Lane, BTreeMap, 1;
+    3 lanes: SortedTable<(NodeId, u16), Lane>, 1;
     /// Every prefix ever used.
-    4 prefixes: Prefix => PrefixRecord, Hashed, 1;
+    4 prefixes: Table<Prefix, PrefixRecord>, 1;
     /// Live sessions.
-    5 sessions: Incarnation => Session, Hashed, FEW;
+    5 sessions: Table<Incarnation, Session>, FEW;
     /// Queues that have tickets or a remembered last holder.
-    6 queues: Arc<QueueKey> => Queue, Hashed, MANY;
+    6 queues: Table<Arc<QueueKey>, Queue>, MANY;
     /// Live tickets.
-    7 tickets: TicketKey => Ticket, Hashed, MANY;
+    7 tickets: Table<TicketKey, Ticket>, MANY;
     /// Rows, ended ones included until they are swept.
-    8 rows: Arc<RowKey> => StoredRow, BTreeMap, SORTED;
+    8 rows: PagedTable<RowFacts>;
     /// Messages that are not acknowledged.
-    9 journal: TicketKey => Arc<JournalRecord>, Hashed, MANY;
+    9 journal: Table<TicketKey, Arc<JournalRecord>>, MANY;
     /// Message ids seen, by digest.
-    10 seen: Digest => SeenMessage, Hashed, MANY;
+    10 seen: PagedTable<SeenMessage>;
     /// Outboxes.
-    11 outboxes: Arc<ChatName> => Outbox, Hashed, MANY;
+    11 outboxes: PagedTable<Outbox>;
     /// Listed entries of outboxes.
-    12 entries: EntryKey => PackedEntry, Hashed, MANY, share_chat;
+    12 entries: PagedTable<EntryFacts>;
     /// Ids of entries that are no longer listed, by digest.
-    13 sent_ids: EntryKey => Digest, Hashed, MANY, share_chat;
+    13 sent_ids: PagedTable<Digest>;
     /// Messages given up.
-    14 dead: TicketKey => Arc<JournalRecord>, BTreeMap, 1;
+    14 dead: SortedTable<TicketKey, Arc<JournalRecord>>, 1;
     /// Scheduled tasks.
-    15 tasks: TaskKey => Task, Hashed, FEW;
+    15 tasks: Table<TaskKey, Task>, FEW;
     /// Answers to callers' idempotency keys.
-    16 keyed: Arc<IdempotencyKey> => KeyedReply, Hashed, FEW;
+    16 keyed: Table<Arc<IdempotencyKey>, KeyedReply>, FEW;
     /// The process of each session that named one.
-    17 processes: Incarnation => ProcessToken, Hashed, FEW;
+    17 processes: Table<Incarnation, ProcessToken>, FEW;
     /// Processes that are certainly dead, by the order in which that became known.
-    18 dead_processes: u64 => ProcessToken, Hashed, 1;
+    18 dead_processes: Table<u64, ProcessToken>, 1;
     /// Fences that go on, by the queue of the turn.
-    19 kept: Arc<QueueKey> => KeptFence, Hashed, MANY;
+    19 kept: Table<Arc<QueueKey>, KeptFence>, MANY;
     /// The leads that channels belong to.
-    21 channel_owners: (PrefixId, String) => Arc<QueueKey>, Hashed, 1;
+    21 channel_owners: Table<(PrefixId, String), Arc<QueueKey>>, 1;
     /// The agreed level; one record, once it is above the lowest.
-    22 levels: () => u32, BTreeMap, 1;
+    22 levels: SortedTable<(), u32>, 1;
     /// Sessions that have ended and still leave something.
-    23 ending_sessions: Incarnation => EndReason, BTreeMap, 1;
+    23 ending_sessions: SortedTable<Incarnation, EndReason>, 1;
     /// Messages that were interrupted by the end of a process.
-    24 interrupted: TicketKey => Interrupted, Hashed, FEW;
+    24 interrupted: Table<TicketKey, Interrupted>, FEW;
 }
 
 impl Tables {
@@ -391,38 +368,32 @@ impl Tables {
     pub(crate) fn level(&self) -> u32 {
         self.levels.get(&()).copied().unwrap_or(super::levels::LEVEL_LOWEST)
     }
-
-    /// A key that was just read, with its outbox's own name instead of a copy. Outboxes are read before their
-    /// entries.
-    fn share_chat(&self, key: EntryKey) -> EntryKey {
-        let chat = self.outboxes.get_key(&key.chat).cloned().unwrap_or(key.chat);
-        EntryKey { chat, number: key.number }
-    }
 }
 
-/// An iterator made when it is first asked: a table is sorted only when its turn comes.
-struct Late<F, I> {
-    make: Option<F>,
-    made: Option<I>,
-}
+/// Names the paged tables, which a node saves page by page instead of record by record.
+macro_rules! paged {
+    ($($tag:literal $name:ident),*) => {
+        pub(crate) const PAGED: &[u8] = &[$($tag),*];
 
-impl<F, I> Late<F, I> {
-    fn new(make: F) -> Self {
-        Self { make: Some(make), made: None }
-    }
-}
+        impl Tables {
+            pub(crate) fn tree_mut(&mut self, tag: u8) -> Option<&mut Tree> {
+                match tag {
+                    $($tag => Some(&mut self.$name.tree),)*
+                    _ => None,
+                }
+            }
 
-impl<F: FnOnce() -> I, I: Iterator> Iterator for Late<F, I> {
-    type Item = I::Item;
-
-    fn next(&mut self) -> Option<I::Item> {
-        if let Some(make) = self.make.take() {
-            self.made = Some(make());
+            pub(crate) fn forget_bases(&mut self) {
+                $(self.$name.forget_base();)*
+            }
         }
-        let next = self.made.as_mut()?.next();
-        if next.is_none() {
-            self.made = None;
+
+        impl FrozenTables {
+            pub(crate) fn trees(&self) -> impl Iterator<Item = (u8, &Tree)> {
+                [$(($tag, &self.$name)),*].into_iter()
+            }
         }
-        next
-    }
+    };
 }
+
+paged!(8 rows, 10 seen, 11 outboxes, 12 entries, 13 sent_ids);

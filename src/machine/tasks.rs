@@ -6,10 +6,11 @@
 //! all nodes agree on; what an occurrence *is* (an interval, cron in a zone) is its
 //! owner's business.
 
+use super::facts::PrefixId;
 use super::limits::{check_key, check_value};
 use super::reply::{Effect, Reply};
 use super::state::Machine;
-use super::tables::{Payload, PrefixId, Task, TaskKey};
+use super::tables::{Payload, Task, TaskKey};
 use crate::types::{Fence, Incarnation, Prefix};
 
 impl Machine {

@@ -20,10 +20,11 @@ use crate::clock::BootInstant;
 use crate::coordinator::error::LostReason;
 use crate::coordinator::{CoordinatorOptions, GroupCoordinator, MemoryCoordinator};
 use crate::group::{
-    BlobId, ExecuteError, FromQueryResult, Group, MemoryHub, Query, QueryResult, look,
+    BlobId, ExecuteError, FromQueryResult, Group, MemoryHub, Query, QueryResult, fetch, look,
     read_or_query, wait_for_change,
 };
 use crate::machine::command::Table;
+use crate::machine::paged::Fetch;
 use crate::machine::records::{DeadLetter, JournalRecord, OutboxEntry, Row, TaskView as Task};
 use crate::machine::{
     Authority as Holding, Command, Limit, Machine, Op as Step, QueueKey, QueueKind, Refusal, Reply,
@@ -89,6 +90,18 @@ impl GroupStore {
     ) -> Result<T, StoreError> {
         let found = read_or_query(&*self.group, local, query, self.deadline()).await;
         found.map_err(|why| StoreError::Unavailable { why: why.to_string() })
+    }
+
+    /// The same for what a node may have on disk.
+    async fn fetch<T: FromQueryResult + Send + 'static>(
+        &self,
+        local: impl FnOnce(&Machine) -> Fetch<T>,
+        query: impl FnOnce() -> Query,
+    ) -> Result<T, StoreError> {
+        match self.group.remote_machine() {
+            None => Ok(fetch(&*self.group, local).await),
+            Some(_) => self.look_up(|machine| local(machine).wait(), query).await,
+        }
     }
 
     /// The error of a caller that has lost this queue. Names the new holder if the group answers.
@@ -297,7 +310,7 @@ impl Store for GroupStore {
             })?,
         }
         let key = self.key(key);
-        self.look_up(|machine| machine.row(&key), || Query::Row(key.clone())).await
+        self.fetch(|machine| machine.fetch_row(&key), || Query::Row(key.clone())).await
     }
 
     async fn scan(
@@ -311,7 +324,7 @@ impl Store for GroupStore {
             Key { table, prefix: self.prefix.clone(), key: after.unwrap_or_default().to_owned() };
         let after = after.is_some();
         let query = || Query::Rows { from: from.clone(), after, limit };
-        let rows = self.look_up(|machine| machine.scan(&from, after, limit), query).await?;
+        let rows = self.fetch(|machine| machine.fetch_rows(&from, after, limit), query).await?;
         Ok(rows.into_iter().map(|(key, row)| (RowKey::new(table, key.key), row)).collect())
     }
 
@@ -402,7 +415,7 @@ impl Store for GroupStore {
     ) -> Result<Vec<OutboxEntry>, StoreError> {
         let query =
             || Query::Outbox { prefix: self.prefix.clone(), chat: chat.to_owned(), after, limit };
-        self.look_up(|machine| machine.outbox(&self.prefix, chat, after, limit), query).await
+        self.fetch(|machine| machine.fetch_outbox(&self.prefix, chat, after, limit), query).await
     }
 
     async fn outbox_owner(&self, chat: &str) -> Result<Option<Incarnation>, StoreError> {

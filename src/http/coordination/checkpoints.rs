@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::api::Api;
 use super::call::{AnyJson, Call, FromBody, NoQuery, check_chat, header};
-use crate::group::look;
+use crate::group::fetch;
 use crate::http::error::ApiError;
 use crate::machine::{
     Authority, Command, Expect, Op, QueueKey, QueueKind, Refusal, Reply, RowKey, Table,
@@ -39,7 +39,9 @@ pub(crate) async fn read(
             return Err(ApiError::Query { why });
         }
     }
-    let found = look(&*api.group, |machine| machine.row(&row)).ok_or(ApiError::NoCheckpoint)?;
+    let found = fetch(&*api.group, |machine| machine.fetch_row(&row))
+        .await
+        .ok_or(ApiError::NoCheckpoint)?;
     let tag = format!("\"{}\"", found.revision);
     let headers = [(CONTENT_TYPE, "application/json".to_owned()), (ETAG, tag)];
     Ok((headers, found.value).into_response())

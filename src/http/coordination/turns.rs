@@ -135,7 +135,11 @@ impl Api {
 
     /// Where the ticket stands, as soon as it no longer waits, or at `until`.
     async fn stand(&self, prefix: &Prefix, ticket: TicketId, until: BootInstant) -> TicketStatus {
-        // Registered before the first look, so that no wake-up falls between look and wait.
+        let standing = self.standing(prefix, ticket);
+        if !matches!(standing, TicketStatus::Waiting { .. }) {
+            return standing;
+        }
+        // Registered before the next look, so that no wake-up falls between look and wait.
         let mut waiter = self.group.wakeups().wait_for(Topic::Ticket(prefix.clone(), ticket));
         loop {
             let standing = self.standing(prefix, ticket);

@@ -29,7 +29,7 @@ use super::session_updates::SessionFeed;
 use crate::clock::BootInstant;
 use crate::codec;
 use crate::group::{
-    ExecuteError, Group, Query, QueryResult, SessionEvent, SessionEvents, Unavailable, look,
+    ExecuteError, Group, Query, QueryResult, SessionEvent, SessionEvents, Unavailable, fetch, look,
     wait_for_change,
 };
 use crate::machine::{Command, Effect, Reply, SessionKind};
@@ -264,11 +264,10 @@ impl Connection {
                     }
                     continue;
                 }
-                ClientMessage::Query(query) => {
-                    let result = ServerMessage::Result(run_query(&*group, query));
-                    self.answer(id, Some(result));
-                    continue;
+                ClientMessage::Query(query) => async move {
+                    (id, Some(ServerMessage::Result(run_query(&*group, query).await)))
                 }
+                .boxed(),
                 ClientMessage::Execute(command, may_wait_ms) => {
                     if opens_replica(&command) {
                         self.opening.insert(id);
@@ -342,14 +341,14 @@ fn execute(
 }
 
 /// Runs a query. Of rows it returns one page.
-fn run_query(group: &dyn Group, query: Query) -> QueryResult {
+async fn run_query(group: &dyn Group, query: Query) -> QueryResult {
     let Query::Rows { mut from, mut after, mut limit } = query else {
-        return look(group, |machine| query.run(machine));
+        return fetch(group, |machine| query.fetch(machine)).await;
     };
     let (mut all, mut bytes) = (Vec::new(), 0);
     while limit > 0 && bytes < wire::PAGE_BYTES_MAX {
         let some = limit.min(ROWS_MAX);
-        let mut rows = look(group, |machine| machine.scan(&from, after, some));
+        let mut rows = fetch(group, |machine| machine.fetch_rows(&from, after, some)).await;
         let Some((last, _)) = rows.last() else { break };
         (from, after) = (last.clone(), true);
         let is_end = rows.len() < some;

@@ -2,6 +2,7 @@
 //! is the same, every invariant holds, and stopping and loading in between changes nothing.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -9,6 +10,7 @@ use proptest_state_machine::{ReferenceStateMachine, StateMachineTest, prop_state
 
 use super::kit::*;
 use super::model::Model;
+use crate::machine::paged::tests::FakeFile;
 use crate::machine::*;
 use crate::types::*;
 
@@ -286,6 +288,7 @@ fn first() -> Command {
 struct Subject<const NEWEST: bool> {
     kit: Kit,
     disk: BTreeMap<Vec<u8>, Vec<u8>>,
+    pages: Arc<FakeFile>,
 }
 
 impl<const NEWEST: bool> Subject<NEWEST> {
@@ -306,6 +309,8 @@ impl<const NEWEST: bool> Subject<NEWEST> {
         }
         let whole: BTreeMap<_, _> = self.kit.machine.freeze().records().collect();
         assert_eq!(self.disk, whole, "the save points laid over each other are the state");
+        let mut saved = self.kit.machine.freeze().write_pages(&mut self.pages).unwrap();
+        while saved.evict_some(&mut self.kit.machine) {}
         assert!(self.kit.machine.save_point().is_empty());
     }
 
@@ -376,7 +381,8 @@ impl<const NEWEST: bool> StateMachineTest for Subject<NEWEST> {
     type Reference = Reference<NEWEST>;
 
     fn init_test(_: &Model) -> Self {
-        let mut subject = Self { kit: Kit::with(limits()), disk: BTreeMap::new() };
+        let mut subject =
+            Self { kit: Kit::with(limits()), disk: BTreeMap::new(), pages: Arc::default() };
         if NEWEST {
             let mut machine = Machine::new(limits());
             machine.raise_level(LEVEL);

@@ -5,6 +5,7 @@ use crate::codec::hostile;
 use crate::machine::command::{
     Authority, Command, Expect, IdempotencyKey, Op, QueueKind, SessionKind,
 };
+use crate::machine::paged::tests::FakeFile;
 use crate::machine::records::{Limits, LoadError};
 use crate::machine::state::Machine;
 
@@ -104,8 +105,8 @@ fn records_that_contradict_each_other_are_refused() {
         let kept = records.iter().filter(|(key, _)| key[0] != tag).cloned();
         Machine::from_records(kept.collect::<Vec<_>>())
     };
-    // Counters, sessions and queues: others refer to them.
-    for tag in [1, 5, 6] {
+    // Counters, sessions, queues and what outboxes count: others refer to them.
+    for tag in [1, 5, 6, 12, 13] {
         assert!(matches!(without(tag), Err(LoadError::Corrupt(_))), "without table {tag}");
     }
     let twice = records.iter().chain(&records[1..2]).cloned();
@@ -142,6 +143,31 @@ fn a_frozen_state_stays_as_it_was() {
     assert!(bytes == before);
     assert_eq!(frozen.hash(), hash);
     assert_ne!(kit.machine.freeze().hash(), hash);
+}
+
+#[test]
+fn r5_writes_to_a_chat_at_rest_read_no_body() {
+    let (mut kit, mut file) = (Kit::new(), std::sync::Arc::<FakeFile>::default());
+    let session = kit.replica("a");
+    let state = "a state that is too long to stay in memory";
+    let turn = |id| vec![put("demo:c", state, Expect::Any), send("demo:c", id, true, 1)];
+    for id in ["s1", "s1", "s2", "s3", "s4"] {
+        kit.commit(Authority::Nobody, turn(id));
+        let mut saved = kit.machine.freeze().write_pages(&mut file).unwrap();
+        while saved.evict_some(&mut kit.machine) {}
+        let reads = || file.reads.swap(0, std::sync::atomic::Ordering::Relaxed);
+        reads();
+        // Not by `apply`, whose check of the invariants reads everything.
+        let sent = Command::MarkSent { prefix: p(), chat: "demo:c".into(), up_to: 9, session };
+        let again = Command::Commit { by: Authority::Nobody, ops: turn(id) };
+        for command in [sent, again] {
+            kit.machine.run(&command, &mut kit.effects);
+        }
+        assert_eq!(reads(), 0);
+        let listed = kit.machine.outbox(&p(), "demo:c", 0, 9);
+        assert!(matches!(&listed[..], [one] if one.id == id && !one.unsent), "{listed:?}");
+        assert_eq!(reads(), 1);
+    }
 }
 
 /// Records of the sample, each as key and value behind their lengths.

@@ -72,7 +72,7 @@ impl Waits {
 
     /// Whether the next batch may be written; waits until it may. One that is not is made up for from
     /// memory and log: nobody waits for a save point while the store closes.
-    fn for_batch(&self) -> Result<(), Failed> {
+    pub(crate) fn for_batch(&self) -> Result<(), Failed> {
         match self.patience {
             Patience::Waits => self.for_room(),
             Patience::None if self.is_short() => return Err(Failed::NoRoom),

@@ -10,6 +10,8 @@
 //!           old one            (the first save point, and after a snapshot was installed)
 //! ```
 //!
+//! Tables that grow with the chats are not among the records: their pages' directory is ([`super::pages`]).
+//!
 //! Opening finishes what had been committed and forgets what had not. Keys:
 //!
 //! ```text
@@ -31,11 +33,13 @@ use serde::{Deserialize, Serialize};
 
 use super::batching::{BYTES_MAX, Batching, INSERTS_MAX, REMOVALS_MAX, Waits};
 use super::failed::{Change, Failed, sled, sync};
+use super::pages::{Directory, PageFile};
 use super::records::Records;
 use super::rewrite;
 use super::staged::{BLOCKS, Form, Packing, SINGLES, staged};
 use crate::codec::Kind;
-use crate::machine::{LoadError, Machine};
+use crate::machine::stored::{Loading, SavedPages};
+use crate::machine::{Frozen, LoadError, Machine, SavePoint};
 use crate::raft::storage::files::OpenError;
 use crate::raft::storage::sled_db::open_sled;
 use crate::raft::types::{LogId, StoredMembership};
@@ -79,6 +83,7 @@ pub(crate) struct Disk {
     sync: Arc<File>,
     pub(crate) waits: Waits,
     known: RecordStats,
+    pub(crate) pages: PageFile,
 }
 
 /// What is known of the records without a look at them.
@@ -130,7 +135,13 @@ impl Disk {
             Err(why) if why.is_full() => return Ok(Err(Failed::NoRoom)),
             Err(why) => return Err(why),
         };
-        match Self::of(db, sync, RecordStats::default(), &waits.opening()).recover() {
+        let pages = match PageFile::open(&state, &state)
+            .map_err(OpenError::io(&state, "opening its pages"))
+        {
+            Err(why) if why.is_full() => return Ok(Err(Failed::NoRoom)),
+            pages => pages?,
+        };
+        match Self::of(db, sync, RecordStats::default(), pages, &waits.opening()).recover() {
             Ok(mut opened) => {
                 opened.disk.waits = waits.clone();
                 Ok(Ok(opened))
@@ -141,13 +152,19 @@ impl Disk {
     }
 
     /// A database that is open.
-    pub(crate) fn of(db: sled::Db, sync: File, known: RecordStats, waits: &Waits) -> Self {
-        Self { db, sync: Arc::new(sync), waits: waits.clone(), known }
+    pub(crate) fn of(
+        db: sled::Db,
+        sync: File,
+        known: RecordStats,
+        pages: PageFile,
+        waits: &Waits,
+    ) -> Self {
+        Self { db, sync: Arc::new(sync), waits: waits.clone(), known, pages }
     }
 
     /// Lets the database go.
-    pub(crate) fn close(self) -> RecordStats {
-        self.known
+    pub(crate) fn close(self) -> (RecordStats, PageFile) {
+        (self.known, self.pages)
     }
 
     /// The file is new, and has these records and nothing else.
@@ -197,12 +214,15 @@ impl Disk {
         let RecordStats { large, live, .. } = &mut self.known;
         let stored = self.db.range(from..to);
         let mut records = Records { stored, large, bytes: live, fault: None };
-        // sled may panic where a page is damaged, so the whole walk is guarded.
-        let loaded = sled(|| Ok(Machine::from_records(&mut records)));
+        let mut loading = Loading::new();
+        for (key, value) in (&mut records).filter_map(|record| self.pages.directory.sift(record)) {
+            loading.take(&key, &value);
+        }
         if let Some(fault) = records.fault {
             return Err(fault.into());
         }
-        loaded?.map_err(|error| match error {
+        self.pages.load(&mut loading)?;
+        loading.finish().map_err(|error| match error {
             LoadError::Newer(why) => Fault::Newer(why),
             error => Failed::broken(error).into(),
         })
@@ -217,11 +237,13 @@ impl Disk {
         let stored = self.db.range(own..next);
         let mut records = Records { stored, large: &mut large, bytes: &mut bytes, fault: None };
         let going_on = (&mut records).take_while(|_| !stop.load(Ordering::Relaxed));
-        let hash = sled(|| Ok(machine::hash_of(going_on)))?;
-        match records.fault {
-            Some(fault) => Err(fault),
-            None => Ok((!stop.load(Ordering::Relaxed)).then_some(hash)),
+        let mut directory = Directory::default();
+        let hash = machine::hash_of(going_on.filter_map(|record| directory.sift(record)));
+        let pages = records.fault.map_or_else(|| self.pages.hash(&directory, stop), Err);
+        if stop.load(Ordering::Relaxed) {
+            return Ok(None);
         }
+        Ok(Some(hash.wrapping_add(pages?)))
     }
 
     fn meta(&self, name: &[u8]) -> Result<Option<StoredSavePoint>, Failed> {
@@ -240,6 +262,26 @@ impl Disk {
             }
         };
         found.map(Some).map_err(Failed::broken)
+    }
+
+    /// Saves a state: what `changes` since the last save point, or else all of it.
+    pub(crate) fn save_state(
+        &mut self,
+        state: &Frozen,
+        changes: Option<&SavePoint>,
+        at: SavedAt,
+    ) -> Result<SavedPages, Failed> {
+        let (saved, directory) = self.pages.write(state, &self.waits)?;
+        // Without a directory, sled may have the records that are in pages from now on.
+        match changes.filter(|_| !self.pages.directory.0.is_empty()) {
+            Some(changes) => {
+                let moved = directory.changes_since(&self.pages.directory);
+                self.save(changes.unpaged_records().chain(moved), at)?;
+            }
+            None => self.save_whole(state.unpaged_records().chain(directory.0.clone()), at)?,
+        }
+        self.pages.directory = directory;
+        Ok(saved)
     }
 
     /// Brings the records up to a save point. All or none of it survives a crash.

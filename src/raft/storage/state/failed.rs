@@ -33,6 +33,12 @@ impl From<OpenError> for Failed {
     }
 }
 
+impl From<std::io::Error> for Failed {
+    fn from(error: std::io::Error) -> Self {
+        if is_full(&error) { Self::NoRoom } else { Self::broken(error) }
+    }
+}
+
 /// Does something in sled.
 pub(crate) fn sled<T>(work: impl FnOnce() -> sled::Result<T>) -> Result<T, Failed> {
     tried(work).map_err(|trouble| match trouble {
@@ -44,8 +50,5 @@ pub(crate) fn sled<T>(work: impl FnOnce() -> sled::Result<T>) -> Result<T, Faile
 
 pub(crate) fn sync(db: &sled::Db, file: &File) -> Result<(), Failed> {
     sled(|| db.flush())?;
-    file.sync_data().map_err(|error| match is_full(&error) {
-        true => Failed::NoRoom,
-        false => Failed::broken(error),
-    })
+    Ok(file.sync_data()?)
 }

@@ -13,7 +13,7 @@
 //! ```
 //!
 //! Invariants:
-//! - While applying, nothing is read from or written to the disk.
+//! - While applying, nothing is written to the disk, and only the change of a chat's key reads from it.
 //! - A save point, a snapshot and a mark are of the state between two entries.
 //! - A restart begins from the newer of save point and snapshot; openraft purges the log only up to a
 //!   snapshot, which is synced before it is announced, so the log reaches back far enough. Where it
@@ -26,6 +26,7 @@ pub(crate) mod disk;
 pub(crate) mod failed;
 pub(crate) mod mark;
 pub(crate) mod opening;
+pub(crate) mod pages;
 pub(crate) mod records;
 pub(crate) mod replica;
 pub(crate) mod rewrite;
@@ -108,7 +109,7 @@ impl Default for StateOptions {
     }
 }
 
-/// A state in memory. It outlives the store and keeps nothing of the directory.
+/// A state in memory. It outlives the store, and keeps of the directory only the file of its pages open.
 #[derive(Clone, Debug)]
 pub(crate) struct Memory(Arc<RwLock<Replica>>);
 

@@ -1,7 +1,7 @@
 //! What a store begins from.
 //!
 //! The records on disk are a copy: snapshot and log have all that is in them. So whatever keeps them from
-//! being opened, the node begins without, and they are written anew ([`super::anew`]). Only what nothing
+//! being opened, the node begins without, and they are written anew ([`super::rewrite`]). Only what nothing
 //! makes up for stops it.
 
 use std::fs;

@@ -1,7 +1,7 @@
 //! The records on disk, written anew in a database of their own.
 //!
-//! Problem: sled's file only grows. After many save points it has several times the size of the state, all
-//! of which a restart reads; and once sled has met a full disk it writes nothing any more. Idea: the
+//! Problem: sled's file and that of the pages only grow. After many save points they have several times the
+//! size of the state; and once sled has met a full disk it writes nothing any more. Idea: the
 //! records are a copy of what memory, log and snapshot have, so another copy takes their place.
 //!
 //! ```text
@@ -20,11 +20,16 @@ use std::{fs, io};
 use super::batching::Waits;
 use super::disk::{Disk, RecordStats, SavedAt};
 use super::failed::Failed;
+use super::pages::PageFile;
+use crate::machine::Frozen;
+use crate::machine::stored::SavedPages;
 use crate::raft::storage::files;
 use crate::raft::storage::sled_db::open_sled;
 
 /// What sled's file may have, as a multiple of the records in it.
 const BLOAT: u64 = 6;
+/// The same for the file of pages.
+const PAGES_BLOAT: u64 = 3;
 /// The file of records that were just written, as a multiple of them: rather too much.
 const ROOM_PART: u64 = 4;
 /// Between two tries where one did not succeed.
@@ -85,59 +90,65 @@ impl Rewrite {
             return false;
         }
         disk.is_none_or(|disk| {
-            let bytes = disk.file_bytes();
-            bytes > self.above.max(disk.enough_bytes(BLOAT)) && waits.has_room_for(bytes)
+            let (bytes, pages) = (disk.file_bytes(), &disk.pages);
+            // All pages are copied, which a little waste in sled is not worth.
+            let is_bloated = bytes
+                > self.above.max(disk.enough_bytes(BLOAT)).max(pages.live_bytes / 4)
+                || pages.bytes > self.above.max(pages.live_bytes * PAGES_BLOAT);
+            is_bloated && waits.has_room_for(bytes + pages.live_bytes)
         })
     }
 
     /// Writes records into a database of their own, which takes the place of the one there is. Where
     /// that does not succeed, the one there is stays.
-    pub(crate) fn write<R: Iterator<Item = (Vec<u8>, Vec<u8>)>>(
+    pub(crate) fn write(
         &mut self,
         old: &mut Option<Disk>,
-        records: impl Fn() -> R,
+        state: &Frozen,
         at: SavedAt,
         waits: &Waits,
-    ) -> Result<(), Failed> {
+    ) -> Result<SavedPages, Failed> {
         self.not_before = Some(Instant::now() + AGAIN);
         // Where there is a file, [`Self::is_due`] has looked for as much room as that takes.
         if old.is_none() {
-            let bytes: usize = records().map(|(key, value)| key.len() + value.len()).sum();
-            if !waits.has_room_for(bytes as u64 * ROOM_PART) {
+            let bytes: usize =
+                state.unpaged_records().map(|(key, value)| key.len() + value.len()).sum();
+            if !waits.has_room_for(bytes as u64 * ROOM_PART + state.page_bytes() * 2) {
                 return Err(Failed::NoRoom);
             }
         }
-        let written = self.write_beside(records(), at, waits);
+        let written = self.write_beside(state, at, waits);
         if written.is_err()
             && let Err(error) = remove(&beside(&self.root))
         {
             tracing::warn!(%error, "what was written of the state anew cannot be removed");
         }
-        let new = written?;
+        let (new, saved) = written?;
         *old = Some(self.change_places(old.take(), new, waits)?);
         self.not_before = None;
-        Ok(())
+        Ok(saved)
     }
 
     fn write_beside(
         &self,
-        records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
+        state: &Frozen,
         at: SavedAt,
         waits: &Waits,
-    ) -> Result<Disk, Failed> {
+    ) -> Result<(Disk, SavedPages), Failed> {
         let dir = beside(&self.root);
         remove(&dir).map_err(Failed::broken)?;
         let (db, sync) = self.open(&dir)?;
-        let mut new = Disk::of(db, sync, RecordStats::default(), &waits.copying());
-        new.save_whole(records, at)?;
+        let pages = PageFile::open(&dir, &place(&self.root))?;
+        let mut new = Disk::of(db, sync, RecordStats::default(), pages, &waits.copying());
+        let saved = new.save_state(state, None, at)?;
         new.is_fresh();
-        Ok(new)
+        Ok((new, saved))
     }
 
     fn change_places(&self, old: Option<Disk>, new: Disk, waits: &Waits) -> Result<Disk, Failed> {
         let root = &self.root;
         // sled keeps the paths of what is open.
-        let known = new.close();
+        let (known, pages) = new.close();
         drop(old);
         let renamed = || {
             remove(&before(root))?;
@@ -156,7 +167,7 @@ impl Rewrite {
         if let Err(error) = remove(&before(root)) {
             tracing::warn!(%error, "the records of before cannot be removed");
         }
-        Ok(Disk::of(db, sync, known, waits))
+        Ok(Disk::of(db, sync, known, pages, waits))
     }
 
     fn open(&self, dir: &Path) -> Result<(sled::Db, fs::File), Failed> {

@@ -1,6 +1,6 @@
 //! The thread that writes save points.
 //!
-//! Applying never touches the disk. Every now and then this thread takes what changed,
+//! Applying never writes to the disk. Every now and then this thread takes what changed,
 //! under the machine's lock but without encoding anything, and writes it at its own pace. Between
 //! two save points the log is the truth: a crash costs replaying it from the last save point.
 //!
@@ -9,19 +9,19 @@
 //!
 //! On a disk that is nearly full it waits, between two batches too: a save point can be done without, and the
 //! room that is left is for the log. Where the disk fills within one batch, sled is let go, and the
-//! records are written anew once there is room ([`super::anew`]).
+//! records are written anew once there is room ([`super::rewrite`]).
 //!
 //! Nothing reads those records until a restart, so what a disk does to them meanwhile would be found
 //! when they are needed. Hence the *scrub*: now and then they are all read again and compared with
-//! the machine they were written from. What differs is written anew, from memory, which is the
-//! authority.
+//! the machine they were written from. What differs is written anew from memory. Bodies are not there:
+//! if they are damaged, the process ends and the next one begins from snapshot and log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use rustix::process::nice;
 use tokio::sync::oneshot;
 
@@ -31,6 +31,7 @@ use super::failed::Failed;
 use super::replica::Replica;
 use super::rewrite::Rewrite;
 use crate::machine::Frozen;
+use crate::machine::stored::SavedPages;
 use crate::raft::storage::data_dir::DataDir;
 use crate::raft::storage::files::fatal;
 use crate::raft::types::LogId;
@@ -116,22 +117,18 @@ impl Saver {
                 return scrub.then(|| (at, replica.machine.freeze()));
             }
             replica.bytes_since_cut = 0;
-            let changes = replica.machine.save_point();
+            let (changes, frozen) = replica.machine.save_point_in_pages();
             // The records on disk are not what this machine grew from: they are replaced.
             let whole = std::mem::take(&mut replica.detached) || rewrites;
-            let frozen = (whole || scrub).then(|| replica.machine.freeze());
             (at, changes, whole, frozen)
         };
         let last_applied = at.last_applied;
         let (mut places, waits) = (self.rewrite.clone(), self.waits.clone());
-        let saved = self.writing(hurry, |disk| match (&frozen, disk) {
-            (Some(frozen), disk) if rewrites => {
-                places.write(disk, || frozen.records(), at.clone(), &waits)
-            }
-            (Some(frozen), Some(disk)) if whole => disk.save_whole(frozen.records(), at.clone()),
-            (_, Some(disk)) => disk.save(changes.records(), at.clone()),
+        let saved = self.writing(hurry, |disk| match disk {
+            disk if rewrites => places.write(disk, &frozen, at.clone(), &waits),
+            Some(disk) => disk.save_state(&frozen, (!whole).then_some(&changes), at.clone()),
             // It would be written anew.
-            (_, None) => Err(Failed::NoRoom),
+            None => Err(Failed::NoRoom),
         });
         self.rewrite = places;
         if rewrites && let Err(why) = &saved {
@@ -145,14 +142,17 @@ impl Saver {
             return None;
         }
         *self.flushed.lock() = last_applied;
-        frozen.map(|frozen| (at, frozen))
+        scrub.then_some((at, frozen))
     }
 
     /// Whether it is. What failed for want of room is written anew once there is some: memory, log and
     /// snapshot have all of it. The rest of what is on the disk is left as it is, for a restart.
-    fn is_saved(&mut self, saved: Result<(), Failed>) -> bool {
+    fn is_saved(&mut self, saved: Result<SavedPages, Failed>) -> bool {
         match saved {
-            Ok(()) => return true,
+            Ok(pages) => {
+                self.evict(pages);
+                return true;
+            }
             Err(_) if self.waits.are_over() => {}
             // sled panics here and there, so its words are not always to be had.
             Err(why @ Failed::Broken(_)) if !self.waits.is_short() => {
@@ -164,6 +164,15 @@ impl Saver {
             }
         }
         false
+    }
+
+    /// Takes the bodies that were saved out of memory, with applies in between.
+    fn evict(&self, mut pages: SavedPages) {
+        let mut replica = self.replica.write();
+        while !replica.detached && !self.waits.are_over() && pages.evict_some(&mut replica.machine)
+        {
+            RwLockWriteGuard::bump(&mut replica);
+        }
     }
 
     /// Works on the disk, behind everything else unless somebody waits for it. A thread of its own,
@@ -230,8 +239,11 @@ impl Saver {
              the disk"
         );
         let written = self.writing(false, |disk| match disk {
-            Some(disk) => disk.save_whole(frozen.records(), at),
-            None => Ok(()),
+            Some(disk) => {
+                disk.pages.distrust();
+                disk.save_state(&frozen, None, at)
+            }
+            None => Err(Failed::NoRoom),
         });
         self.is_saved(written);
     }

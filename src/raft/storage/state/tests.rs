@@ -1,4 +1,5 @@
 pub(crate) mod openings;
+mod pages;
 pub(crate) mod rewrite;
 pub(crate) mod staging;
 
@@ -163,6 +164,18 @@ pub(crate) fn many(from: u64, to: u64, fill: u8) -> Vec<Op> {
     (from..to).map(|row| put(&format!("row-{row:05}"), vec![fill; 40])).collect()
 }
 
+/// An entry with as many records of a table that is kept in sled.
+pub(crate) fn tasks(index: u64, from: u64, to: u64, fill: u8) -> Entry {
+    let task = |n| Command::PutTask {
+        prefix: row("").prefix,
+        id: format!("task-{n:05}"),
+        due_ms: 1,
+        body: vec![fill; 40],
+    };
+    let batch = Batch { commands: (from..to).map(task).collect(), ..batch(index - 1, Vec::new()) };
+    sealed(index, codec::seal(Kind::Batch, &batch))
+}
+
 pub(crate) fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for found in std::fs::read_dir(from).unwrap() {
@@ -320,8 +333,9 @@ async fn m4_a_state_that_the_log_does_not_reach_is_quarantined() {
 async fn m4_a_damaged_state_is_set_aside_and_made_again_from_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let (log, mut state, _) = open(dir.path());
-    apply(&mut state, vec![entry(1, many(0, 500, 1))]).await;
+    apply(&mut state, vec![tasks(1, 0, 500, 1)]).await;
     state.save().await;
+    let expected = hash(&state);
     drop((log, state));
     let path = dir.path().join("state/db");
     let mut bytes = std::fs::read(&path).unwrap();
@@ -334,7 +348,7 @@ async fn m4_a_damaged_state_is_set_aside_and_made_again_from_the_log() {
     // Wherever the flip hit, the state is whole: the save point's, or none yet.
     match state.last_applied() {
         None => assert_eq!(hash(&state), Machine::default().freeze().hash()),
-        Some(_) => assert_eq!(value(&state, "row-00250"), Some(vec![1; 40])),
+        Some(_) => assert_eq!(hash(&state), expected),
     }
 }
 
@@ -512,11 +526,20 @@ fn case_o6_a_record_that_changed_on_the_disk_is_found_and_written_anew() {
         },
     ];
     for (nth, damage) in (1..).zip(damages) {
-        saver.disk.as_ref().unwrap().damage_for_test(b"key-20", damage);
+        saver.disk.as_ref().unwrap().damage_for_test(b"bot", damage);
         saver.scrub();
         assert_eq!(faults(&saver), nth);
         saver.scrub();
         assert_eq!(faults(&saver), nth, "it was written anew");
+    }
+    // The head of a page is in memory, too. The last page has no bodies, so its head ends before their envelope.
+    let pages = root.path().join("state/pages");
+    let mut bytes = std::fs::read(&pages).unwrap();
+    *bytes.iter_mut().nth_back(codec::HEADER_BYTES).unwrap() ^= 1;
+    std::fs::write(&pages, bytes).unwrap();
+    for _ in 0..2 {
+        saver.scrub();
+        assert_eq!(faults(&saver), 4);
     }
     let hash = saver.replica.read().machine.freeze().hash();
     drop(saver);

@@ -7,7 +7,7 @@ use parking_lot::RwLock;
 
 use super::rewrite::{names, open_with, seldom};
 use super::staging::changes;
-use super::{Heard, apply, batch, entry, hash, many, open, put, stamped};
+use super::{Heard, apply, batch, entry, hash, many, open, put, stamped, tasks};
 use crate::machine::Machine;
 use crate::raft::storage::data_dir::DataDir;
 use crate::raft::storage::disk_space::DiskSpace;
@@ -75,9 +75,9 @@ async fn m4_a_state_that_there_is_no_room_to_open_is_passed_over_and_written_ane
 async fn m4_a_cut_that_a_stop_left_unfinished_waits_for_room() {
     let dir = tempfile::tempdir().unwrap();
     let (log, mut state, _) = open(dir.path());
-    apply(&mut state, vec![entry(1, many(0, 2000, 1))]).await;
+    apply(&mut state, vec![tasks(1, 0, 2000, 1)]).await;
     state.save().await;
-    apply(&mut state, vec![entry(2, many(1000, 3000, 2))]).await;
+    apply(&mut state, vec![tasks(2, 1000, 3000, 2)]).await;
     let expected = hash(&state);
     let (changed, at) = changes(&state);
     *state.shared.flushed.lock() = at.last_applied;

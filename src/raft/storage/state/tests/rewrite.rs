@@ -110,7 +110,8 @@ async fn m4_a_file_that_is_far_larger_than_the_state_is_written_anew() {
             // As it is done by itself, behind everything else.
             state.ask(Ask(None));
             until(|| state.saved_log_id() == state.last_applied()).await;
-            most = most.max(std::fs::metadata(dir.path().join("state/db")).unwrap().len());
+            let len = |name| std::fs::metadata(dir.path().join(name)).unwrap().len();
+            most = most.max(len("state/db") + len("state/pages"));
         }
         assert_eq!(names(dir.path()), ["state"], "nothing is left of what was before");
         let expected = (hash(&state), state.last_applied());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Heard, apply, entry, hash, many, open, stamped};
+use super::{Heard, apply, hash, open, stamped, tasks};
 use crate::raft::storage::disk_space::DiskSpace;
 use crate::raft::storage::log::{LogOptions, LogStore, test_log_id};
 use crate::raft::storage::state::batching::Waits;
@@ -21,10 +21,10 @@ async fn a_committed_cut_is_finished_and_an_uncommitted_one_forgotten() {
     for (committed, packed) in [(true, true), (false, true), (true, false), (false, false)] {
         let dir = tempfile::tempdir().unwrap();
         let (log, mut state, _) = open(dir.path());
-        apply(&mut state, vec![entry(1, many(0, 2000, 1))]).await;
+        apply(&mut state, vec![tasks(1, 0, 2000, 1)]).await;
         state.save().await;
         let before = hash(&state);
-        apply(&mut state, vec![entry(2, many(1000, 3000, 2))]).await;
+        apply(&mut state, vec![tasks(2, 1000, 3000, 2)]).await;
         let after = hash(&state);
         let (changes, at) = changes(&state);
         // The store itself must not save any more: its machine believes it has.
@@ -50,12 +50,12 @@ async fn what_was_staged_in_the_other_form_and_never_counted_is_not_moved() {
     for packed in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         let (log, mut state, _) = open(dir.path());
-        apply(&mut state, vec![entry(1, many(0, 2000, 1))]).await;
+        apply(&mut state, vec![tasks(1, 0, 2000, 1)]).await;
         state.save().await;
         // A save point that nobody will state, of values that nobody will see again.
-        apply(&mut state, vec![entry(2, many(0, 1500, 2))]).await;
+        apply(&mut state, vec![tasks(2, 0, 1500, 2)]).await;
         let (forgotten, at) = changes(&state);
-        apply(&mut state, vec![entry(3, many(1000, 3000, 3))]).await;
+        apply(&mut state, vec![tasks(3, 1000, 3000, 3)]).await;
         let expected = hash(&state);
         // The second save point holds everything of the first anew, as the log would bring it.
         let replica = state.shared.replica.read().machine.freeze();
@@ -86,9 +86,9 @@ async fn what_was_staged_in_the_other_form_and_never_counted_is_not_moved() {
 async fn m4_a_cut_that_counts_and_misses_a_block_is_damaged() {
     let dir = tempfile::tempdir().unwrap();
     let (log, mut state, _) = open(dir.path());
-    apply(&mut state, vec![entry(1, many(0, 2000, 1))]).await;
+    apply(&mut state, vec![tasks(1, 0, 2000, 1)]).await;
     state.save().await;
-    apply(&mut state, vec![entry(2, many(0, 2000, 2))]).await;
+    apply(&mut state, vec![tasks(2, 0, 2000, 2)]).await;
     let (changed, at) = changes(&state);
     *state.shared.flushed.lock() = at.last_applied;
     drop((log, state));
@@ -113,7 +113,7 @@ async fn m4_no_cut_is_begun_on_a_disk_that_is_nearly_full() {
         let options = StateOptions::default();
         (log.clone(), StateStore::open(&dir, &log, options, heard, room).unwrap())
     };
-    apply(&mut state, vec![entry(1, many(0, 2000, 1))]).await;
+    apply(&mut state, vec![tasks(1, 0, 2000, 1)]).await;
     let expected = hash(&state);
     state.save().await;
     assert_eq!(*state.shared.flushed.lock(), None);
@@ -122,7 +122,7 @@ async fn m4_no_cut_is_begun_on_a_disk_that_is_nearly_full() {
     drop((log, state));
     let (_log, mut state, _) = open(dir.path());
     assert_eq!(state.last_applied(), None, "the entries come from the log");
-    apply(&mut state, vec![entry(1, many(0, 2000, 1))]).await;
+    apply(&mut state, vec![tasks(1, 0, 2000, 1)]).await;
     state.save().await;
     drop((_log, state));
     let (_log, state, _) = open(dir.path());

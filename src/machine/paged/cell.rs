@@ -1,0 +1,136 @@
+//! The bytes of one record within a page.
+//!
+//! ```text
+//!   cell    shared · length of suffix · length of value · suffix · value
+//!   value   length of body · (if that is not 0) offset × 2, or slot × 2 + 1 · facts
+//! ```
+//!
+//! Numbers are LEB128. A key is the first `shared` bytes of the key before it, then its suffix. The two keys may have
+//! more in common than that, so a cell stays valid when another is put before it.
+
+/// Where a record's body is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BodyRef {
+    Empty,
+    /// In this slot of the page.
+    Slot {
+        slot: usize,
+        len: usize,
+    },
+    /// Among the page's bodies on disk.
+    Disk {
+        offset: usize,
+        len: usize,
+    },
+}
+
+impl BodyRef {
+    pub(super) fn len(self) -> usize {
+        match self {
+            Self::Empty => 0,
+            Self::Slot { len, .. } | Self::Disk { len, .. } => len,
+        }
+    }
+}
+
+/// A cell that was read.
+#[derive(Clone, Copy)]
+pub(super) struct Cell<'a> {
+    pub(super) shared: usize,
+    pub(super) suffix: &'a [u8],
+    value: &'a [u8],
+    /// Where the next one begins.
+    pub(super) end: usize,
+}
+
+impl<'a> Cell<'a> {
+    /// The cell that begins at this byte; `None` at the end.
+    #[inline(always)]
+    pub(super) fn read(cells: &'a [u8], mut at: usize) -> Option<Self> {
+        let [shared, suffix_len, value_len] = match cells[at..] {
+            [] => return None,
+            // Nearly always, and a lookup passes dozens of cells.
+            [a, b, c, ..] if a | b | c < 0x80 => {
+                at += 3;
+                [a as usize, b as usize, c as usize]
+            }
+            _ => [(); 3].map(|()| read_number(cells, &mut at)),
+        };
+        let (value, end) = (at + suffix_len, at + suffix_len + value_len);
+        Some(Self { shared, suffix: &cells[at..value], value: &cells[value..end], end })
+    }
+
+    /// Its facts, and where its body is.
+    #[inline]
+    pub(super) fn value(&self) -> (&'a [u8], BodyRef) {
+        let mut at = 0;
+        let body = match read_number(self.value, &mut at) {
+            0 => BodyRef::Empty,
+            len => match read_number(self.value, &mut at) {
+                place if place % 2 == 0 => BodyRef::Disk { offset: place / 2, len },
+                place => BodyRef::Slot { slot: place / 2, len },
+            },
+        };
+        (&self.value[at..], body)
+    }
+}
+
+/// Appends a cell.
+pub(super) fn write(
+    cells: &mut Vec<u8>,
+    shared: usize,
+    suffix: &[u8],
+    facts: &[u8],
+    body: BodyRef,
+) {
+    let place = match body {
+        BodyRef::Empty => None,
+        BodyRef::Slot { slot, .. } => Some(slot * 2 + 1),
+        BodyRef::Disk { offset, .. } => Some(offset * 2),
+    };
+    write_number(cells, shared);
+    write_number(cells, suffix.len());
+    write_number(cells, number_len(body.len()) + place.map_or(0, number_len) + facts.len());
+    cells.extend_from_slice(suffix);
+    write_number(cells, body.len());
+    if let Some(place) = place {
+        write_number(cells, place);
+    }
+    cells.extend_from_slice(facts);
+}
+
+/// How many bytes two keys begin with alike.
+#[inline]
+pub(super) fn common_len(one: &[u8], other: &[u8]) -> usize {
+    let mut len = 0;
+    while len < one.len() && len < other.len() && one[len] == other[len] {
+        len += 1;
+    }
+    len
+}
+
+#[inline]
+fn read_number(bytes: &[u8], at: &mut usize) -> usize {
+    let (mut number, mut shift) = (0, 0);
+    loop {
+        let byte = bytes[*at];
+        *at += 1;
+        number |= ((byte & 0x7f) as usize) << shift;
+        if byte < 0x80 {
+            return number;
+        }
+        shift += 7;
+    }
+}
+
+fn write_number(bytes: &mut Vec<u8>, mut number: usize) {
+    while number >= 0x80 {
+        bytes.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    bytes.push(number as u8);
+}
+
+fn number_len(number: usize) -> usize {
+    (number | 1).ilog2() as usize / 7 + 1
+}

@@ -1,0 +1,175 @@
+//! Tables that grow with every chat that ever spoke.
+//!
+//! Problem: most chats are at rest, and as entries of hash maps each costs a kilobyte for ever. Idea: a record has
+//! *facts*, which applies decide by, and a *body*, which only readers need. Keys and facts stay in memory, sorted and
+//! packed into pages. A save point writes the pages that changed, and their bodies leave memory.
+//!
+//! Invariant: where a body is, and where pages begin, differs between nodes and decides nothing. Snapshots and hashes
+//! are of whole records.
+
+mod body;
+mod cell;
+mod page;
+#[cfg(test)]
+pub(crate) mod tests;
+mod tree;
+
+use std::marker::PhantomData;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::encoding::{decode, encode, record_key};
+use super::records::LoadError;
+pub(crate) use body::{Body, Extent, Fetch, Location, PageSource};
+pub(crate) use page::hash_of_head;
+pub(crate) use tree::{PageSink, Tree};
+
+/// A key with a form in bytes that sorts as the key does.
+pub(crate) trait PackedKey: Serialize + DeserializeOwned {
+    fn pack(&self) -> Vec<u8>;
+    /// Of what [`PackedKey::pack`] made.
+    fn unpack(packed: &[u8]) -> Self;
+}
+
+/// What stays in memory of a record's value. By default that is all of it.
+pub(crate) trait Facts: Serialize + DeserializeOwned {
+    type Key: PackedKey;
+
+    /// Facts and body of a value as snapshots have it.
+    fn split(_key: &Self::Key, value: &[u8]) -> Result<(Self, Vec<u8>), LoadError> {
+        Ok((decode(value)?, Vec::new()))
+    }
+
+    /// That value again, of encoded facts and the body.
+    fn join(facts: &[u8], _body: &[u8]) -> Vec<u8> {
+        facts.to_vec()
+    }
+}
+
+/// Decodes facts that a table holds.
+pub(crate) fn unpack<F: Facts>(facts: &[u8]) -> F {
+    decode(facts).expect("they were encoded by their table")
+}
+
+/// See the module.
+#[derive(Clone, Debug)]
+pub(crate) struct PagedTable<F> {
+    pub(crate) tree: Tree,
+    /// As it was at the last save point.
+    base: Tree,
+    facts: PhantomData<F>,
+}
+
+impl<F: Facts> PagedTable<F> {
+    pub(crate) fn new() -> Self {
+        let tree = Tree::new(|tag, key, facts, body| {
+            (record_key(tag, &F::Key::unpack(key)), F::join(facts, body))
+        });
+        Self { base: tree.clone(), tree, facts: PhantomData }
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.tree.len()
+    }
+
+    pub(crate) fn get(&self, key: &F::Key) -> Option<F> {
+        self.get_with_body(key).map(|(facts, _)| facts)
+    }
+
+    pub(crate) fn get_with_body(&self, key: &F::Key) -> Option<(F, Body)> {
+        self.tree.get(&key.pack()).map(|(facts, body)| (unpack(facts), body))
+    }
+
+    /// Sets the facts of a record, which keeps its body if it has one. Returns those it had.
+    pub(crate) fn set(&mut self, key: &F::Key, facts: &F) -> Option<F> {
+        self.tree.put(&key.pack(), &encode(facts), None).map(|old| unpack(&old))
+    }
+
+    pub(crate) fn set_with_body(&mut self, key: &F::Key, facts: &F, body: &[u8]) -> Option<F> {
+        self.tree.put(&key.pack(), &encode(facts), Some(body)).map(|old| unpack(&old))
+    }
+
+    pub(crate) fn remove(&mut self, key: &F::Key) -> Option<F> {
+        self.tree.remove(&key.pack()).map(|old| unpack(&old))
+    }
+
+    /// The records from this key on, in order.
+    pub(crate) fn range(
+        &self,
+        from: &F::Key,
+    ) -> impl Iterator<Item = (F::Key, F, Body)> + use<'_, F> {
+        self.tree
+            .walk(&from.pack(), |key, facts, body| (F::Key::unpack(key), unpack(facts), body()))
+    }
+
+    /// Their encoded facts alone, which is several times as fast.
+    pub(crate) fn encoded_facts(&self, from: &F::Key) -> impl Iterator<Item = &[u8]> + use<'_, F> {
+        self.tree.walk(&from.pack(), |_, facts, _| facts)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (F::Key, F)> {
+        self.matching(|_| true)
+    }
+
+    /// The records with such facts. The keys of the others are not unpacked.
+    pub(crate) fn matching(&self, is_wanted: fn(&F) -> bool) -> impl Iterator<Item = (F::Key, F)> {
+        let found = self.tree.walk(&[], move |key, facts, _| {
+            Some(unpack(facts)).filter(is_wanted).map(|facts| (F::Key::unpack(key), facts))
+        });
+        found.flatten()
+    }
+
+    /// Takes a record of a snapshot; whether its key is new.
+    pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) -> Result<bool, LoadError> {
+        let key = decode(key)?;
+        let (facts, body) = F::split(&key, value)?;
+        Ok(self.set_with_body(&key, &facts, &body).is_none())
+    }
+
+    /// Holds the table still.
+    pub(crate) fn freeze(&self) -> Tree {
+        self.tree.clone()
+    }
+
+    /// What changed since the last save point; the next one starts here.
+    pub(crate) fn save_point(&mut self) -> PagedChanges {
+        PagedChanges {
+            before: std::mem::replace(&mut self.base, self.tree.clone()),
+            after: self.freeze(),
+        }
+    }
+
+    /// Forgets what changed: the state as it stands is on disk.
+    pub(crate) fn mark_clean(&mut self) {
+        self.base = self.freeze();
+    }
+
+    /// For an owner who saves pages and not records: the earlier version would keep its bodies in memory.
+    pub(crate) fn forget_base(&mut self) {
+        self.base = Self::new().base;
+    }
+}
+
+/// A paged table at two save points.
+#[derive(Debug)]
+pub(crate) struct PagedChanges {
+    before: Tree,
+    after: Tree,
+}
+
+impl PagedChanges {
+    /// The records that differ.
+    pub(crate) fn records(&self, tag: u8) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> {
+        let mut gone = self.before.records_apart_from(tag, &self.after);
+        let mut changed = self.after.records_apart_from(tag, &self.before);
+        changed.retain(|key, value| gone.remove(key).as_ref() != Some(value));
+        let changed = changed.into_iter().map(|(key, value)| (key, Some(value)));
+        changed.chain(gone.into_keys().map(|key| (key, None)))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        // The tag only names the records.
+        self.records(0).next().is_none()
+    }
+}

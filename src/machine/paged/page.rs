@@ -1,0 +1,327 @@
+//! A page: neighbouring records, their keys and facts packed into one allocation.
+
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+use serde::{Deserialize, Serialize};
+
+use super::body::{Body, BodyReader, Extent};
+use super::cell::{self, BodyRef, Cell, common_len};
+use crate::machine::encoding::{decode_borrowed, encode};
+
+/// Records of a page: a lookup passes half of them. Few in the machine's own tests, so that they split pages.
+const RECORDS_MAX: usize = if cfg!(test) { 4 } else { 64 };
+/// Bytes of its cells: a write copies them.
+const CELL_BYTES_MAX: usize = 4 << 10;
+/// Bytes of its bodies: they are read and written together.
+const BODY_BYTES_MAX: usize = 16 << 10;
+/// Room to grow that a page gets when it changes, and gives up at the next save point.
+const SPARE_BYTES: usize = 256;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Page {
+    /// Shared with the copy of the page that a save point makes.
+    cells: Arc<Vec<u8>>,
+    /// Bodies that came after the last save point.
+    slots: Vec<Option<Arc<[u8]>>>,
+    /// Where the other bodies are.
+    extent: Option<Extent>,
+    /// Whether the extent is this very page, and not an earlier version.
+    is_saved: bool,
+    pub(super) len: usize,
+    body_bytes: usize,
+    /// The hash of its records, until they change.
+    pub(super) hash: OnceLock<u64>,
+}
+
+/// A page on disk, without its bodies: all that a restart reads.
+#[derive(Serialize, Deserialize)]
+struct Head<'a> {
+    hash: u64,
+    len: usize,
+    body_bytes: usize,
+    #[serde(with = "serde_bytes")]
+    low: &'a [u8],
+    #[serde(with = "serde_bytes")]
+    cells: &'a [u8],
+}
+
+/// The hash of the records of the page with this head.
+pub(crate) fn hash_of_head(head: &[u8]) -> Option<u64> {
+    decode_borrowed::<Head<'_>>(head).map(|head| head.hash)
+}
+
+/// Where a key is, or belongs.
+struct Position<'a> {
+    at: usize,
+    /// What it has in common with the key before.
+    shared: usize,
+    found: Option<Cell<'a>>,
+}
+
+impl Page {
+    fn seek(&self, key: &[u8]) -> Position<'_> {
+        let (cells, mut at, mut shared) = (&self.cells[..], 0, 0);
+        while let Some(cell) = Cell::read(cells, at) {
+            // One that shares more with the key before is below `key` for the same reason as that one.
+            if cell.shared <= shared {
+                let rest = &key[cell.shared..];
+                let same = common_len(cell.suffix, rest);
+                if same == rest.len() {
+                    return Position {
+                        at,
+                        shared,
+                        found: (same == cell.suffix.len()).then_some(cell),
+                    };
+                }
+                if same < cell.suffix.len() && cell.suffix[same] > rest[same] {
+                    break;
+                }
+                shared = cell.shared + same;
+            }
+            at = cell.end;
+        }
+        Position { at, shared, found: None }
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Option<(&[u8], BodyRef)> {
+        self.seek(key).found.map(|cell| cell.value())
+    }
+
+    pub(super) fn body(&self, body: BodyRef) -> Body {
+        match body {
+            BodyRef::Empty => Body::Empty,
+            BodyRef::Slot { slot, .. } => {
+                Body::InMemory(self.slots[slot].clone().expect("a cell names it"))
+            }
+            BodyRef::Disk { offset, len } => {
+                Body::OnDisk(self.extent.clone().expect("a cell names it"), offset..offset + len)
+            }
+        }
+    }
+
+    /// Writes a record; without a body, it keeps the one it has. Returns the facts it had.
+    pub(super) fn put(&mut self, key: &[u8], facts: &[u8], body: Option<&[u8]>) -> Option<Vec<u8>> {
+        let Position { at, shared, found } = self.seek(key);
+        let end = found.map_or(at, |cell| cell.end);
+        let old_facts = found.map(|cell| cell.value().0.to_vec());
+        let mut place = found.map_or(BodyRef::Empty, |cell| cell.value().1);
+        if let Some(body) = body {
+            self.free(place);
+            place = if body.is_empty() { BodyRef::Empty } else { self.hold(body.into()) };
+            self.body_bytes += body.len();
+        }
+        let mut new = Vec::with_capacity(key.len() + facts.len() + 16);
+        cell::write(&mut new, shared, &key[shared..], facts, place);
+        self.splice(at..end, &new);
+        self.len += usize::from(old_facts.is_none());
+        old_facts
+    }
+
+    /// Returns the facts it had.
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Vec<u8>> {
+        let Position { at, found, .. } = self.seek(key);
+        let gone = found?;
+        let (facts, body) = gone.value();
+        let (facts, mut end, mut new) = (facts.to_vec(), gone.end, Vec::new());
+        // The next key may lean on bytes that only this one has.
+        if let Some(next) = Cell::read(&self.cells, end).filter(|next| next.shared > gone.shared) {
+            let suffix = [&key[gone.shared..next.shared], next.suffix].concat();
+            let (facts, body) = next.value();
+            cell::write(&mut new, gone.shared, &suffix, facts, body);
+            end = next.end;
+        }
+        self.free(body);
+        self.splice(at..end, &new);
+        self.len -= 1;
+        Some(facts)
+    }
+
+    fn splice(&mut self, range: Range<usize>, new: &[u8]) {
+        let len = self.cells.len() - range.len() + new.len();
+        match Arc::get_mut(&mut self.cells) {
+            Some(cells) if range.len() == new.len() => cells[range].copy_from_slice(new),
+            Some(cells) if len <= cells.capacity() => {
+                let rest = range.end..cells.len();
+                cells.resize(len.max(rest.end), 0);
+                cells.copy_within(rest, range.start + new.len());
+                cells[range.start..][..new.len()].copy_from_slice(new);
+                cells.truncate(len);
+            }
+            _ => {
+                let mut cells = Vec::with_capacity(len + SPARE_BYTES);
+                for part in [&self.cells[..range.start], new, &self.cells[range.end..]] {
+                    cells.extend_from_slice(part);
+                }
+                self.cells = cells.into();
+            }
+        }
+        self.is_saved = false;
+        self.hash.take();
+    }
+
+    fn hold(&mut self, body: Arc<[u8]>) -> BodyRef {
+        let slot = self.slots.iter().position(Option::is_none).unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() - 1
+        });
+        BodyRef::Slot { slot, len: self.slots[slot].insert(body).len() }
+    }
+
+    fn free(&mut self, body: BodyRef) {
+        self.body_bytes -= body.len();
+        if let BodyRef::Slot { slot, .. } = body {
+            self.slots[slot] = None;
+        }
+    }
+
+    /// Its records from this key on.
+    pub(super) fn cursor(&self, from: &[u8]) -> Cursor<'_> {
+        // The first of them shares with its predecessor only what every key between the two has.
+        Cursor { page: self, at: self.seek(from).at, key: from.to_vec() }
+    }
+
+    pub(super) fn is_too_large(&self) -> bool {
+        let is_heavy = self.cells.len() > CELL_BYTES_MAX || self.body_bytes > BODY_BYTES_MAX;
+        self.len > RECORDS_MAX || (self.len > 1 && is_heavy)
+    }
+
+    /// Keeps the lower half. Returns the upper one with its first key.
+    pub(super) fn split(&mut self) -> (Arc<[u8]>, Self) {
+        let (mut lower, mut upper) = (Builder::default(), Builder::default());
+        let (mut cursor, mut low) = (self.cursor(&[]), None);
+        while let Some((facts, body)) = cursor.advance() {
+            if lower.page.len < self.len / 2 {
+                lower.push(&cursor.key, facts, self.body(body));
+            } else {
+                low.get_or_insert_with(|| cursor.key[..].into());
+                upper.push(&cursor.key, facts, self.body(body));
+            }
+        }
+        *self = lower.finish();
+        (low.expect("a page that is split has two records"), upper.finish())
+    }
+
+    /// Where it is on disk, if it has not changed since.
+    pub(super) fn saved_at(&self) -> Option<&Extent> {
+        self.extent.as_ref().filter(|_| self.is_saved)
+    }
+
+    /// About what it takes on disk.
+    pub(super) fn bytes(&self) -> usize {
+        self.cells.len() + self.body_bytes
+    }
+
+    /// Hands its head and its bodies to `append`. Returns the same page with all bodies on disk.
+    pub(super) fn write<E>(
+        &self,
+        low: &[u8],
+        hash: u64,
+        append: impl FnOnce(&[u8], &[u8]) -> Result<Extent, E>,
+    ) -> Result<Self, E> {
+        let mut bodies = Vec::with_capacity(self.body_bytes);
+        let (mut cursor, mut reader) = (self.cursor(&[]), BodyReader::default());
+        let mut builder = Builder::default();
+        while let Some((facts, body)) = cursor.advance() {
+            let place = match body.len() {
+                0 => BodyRef::Empty,
+                len => BodyRef::Disk { offset: bodies.len(), len },
+            };
+            builder.push_cell(&cursor.key, facts, place);
+            bodies.extend_from_slice(reader.read(&self.body(body)));
+        }
+        let page = builder.finish();
+        let cells =
+            if self.is_saved && page.cells == self.cells { self.cells.clone() } else { page.cells };
+        let head = Head { hash, len: self.len, body_bytes: self.body_bytes, low, cells: &cells };
+        let extent = Some(append(&encode(&head), &bodies)?);
+        Ok(Self { cells, extent, is_saved: true, hash: hash.into(), ..page })
+    }
+
+    /// What [`Page::write`] wrote, with its lower bound.
+    pub(super) fn read(head: &[u8], extent: Extent) -> Option<(Arc<[u8]>, Self)> {
+        let Head { hash, len, body_bytes, low, cells } = decode_borrowed(head)?;
+        let (cells, extent, hash) = (cells.to_vec().into(), Some(extent), hash.into());
+        Some((
+            low.into(),
+            Self { cells, slots: Vec::new(), extent, is_saved: true, len, body_bytes, hash },
+        ))
+    }
+
+    /// This page has changed since it was `before`, which is now `saved`. Returns it with the bodies that have not
+    /// changed on disk, so that a busy page leaves memory, too. `None` if it has other bodies on disk than those.
+    pub(super) fn rebase(&self, before: &Self, saved: &Self) -> Option<Self> {
+        if self.body_bytes == 0 {
+            return Some(Self { extent: None, is_saved: false, ..self.clone() });
+        }
+        let (mut own, mut old, mut new) = (self.cursor(&[]), before.cursor(&[]), saved.cursor(&[]));
+        let mut pair = old.advance().zip(new.advance());
+        let mut builder = Builder::default();
+        while let Some((facts, body)) = own.advance() {
+            while pair.is_some() && old.key < own.key {
+                pair = old.advance().zip(new.advance());
+            }
+            let body = self.body(body);
+            let body = match pair {
+                Some(((_, was), (_, is))) if before.body(was).is_same(&body) => saved.body(is),
+                _ if body.is_on_disk() => return None,
+                _ => body,
+            };
+            builder.push(&own.key, facts, body);
+        }
+        Some(Self { hash: self.hash.clone(), ..builder.finish() })
+    }
+}
+
+/// Walks the records of a page.
+pub(super) struct Cursor<'a> {
+    pub(super) page: &'a Page,
+    at: usize,
+    /// Of the record that was returned last.
+    pub(super) key: Vec<u8>,
+}
+
+impl<'a> Cursor<'a> {
+    pub(super) fn advance(&mut self) -> Option<(&'a [u8], BodyRef)> {
+        let cell = Cell::read(&self.page.cells, self.at)?;
+        self.at = cell.end;
+        self.key.truncate(cell.shared);
+        self.key.extend_from_slice(cell.suffix);
+        Some(cell.value())
+    }
+}
+
+/// Makes a page of records that come in order. Those of their bodies that are on disk share one extent.
+#[derive(Default)]
+struct Builder {
+    page: Page,
+    cells: Vec<u8>,
+    last_key: Vec<u8>,
+}
+
+impl Builder {
+    fn push(&mut self, key: &[u8], facts: &[u8], body: Body) {
+        let place = match body {
+            Body::Empty => BodyRef::Empty,
+            Body::InMemory(bytes) => self.page.hold(bytes),
+            Body::OnDisk(extent, range) => {
+                self.page.extent = Some(extent);
+                BodyRef::Disk { offset: range.start, len: range.len() }
+            }
+        };
+        self.push_cell(key, facts, place);
+    }
+
+    fn push_cell(&mut self, key: &[u8], facts: &[u8], body: BodyRef) {
+        let shared = common_len(&self.last_key, key);
+        cell::write(&mut self.cells, shared, &key[shared..], facts, body);
+        key.clone_into(&mut self.last_key);
+        self.page.len += 1;
+        self.page.body_bytes += body.len();
+    }
+
+    fn finish(self) -> Page {
+        // A copy, since an allocator need not give back what is merely shrunk.
+        Page { cells: self.cells[..].to_vec().into(), ..self.page }
+    }
+}

@@ -1,0 +1,151 @@
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::body::BodyReader;
+use super::*;
+
+/// A file of pages in memory, which counts its reads.
+#[derive(Debug, Default)]
+pub(crate) struct FakeFile {
+    pub(crate) pages: Mutex<Vec<(Vec<u8>, Vec<u8>)>>,
+    pub(crate) reads: AtomicUsize,
+}
+
+impl PageSource for FakeFile {
+    fn bodies(&self, at: Location) -> Vec<u8> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        self.pages.lock().unwrap()[at.offset as usize].1.clone()
+    }
+}
+
+impl PageSink for Arc<FakeFile> {
+    type Error = Infallible;
+
+    fn has(&self, page: &Extent) -> bool {
+        std::ptr::addr_eq(Arc::as_ptr(self), Arc::as_ptr(&page.source))
+    }
+
+    fn append(&mut self, head: &[u8], bodies: &[u8]) -> Result<Extent, Infallible> {
+        let mut pages = self.pages.lock().unwrap();
+        let at = Location { offset: pages.len() as u64, head_len: 0, bodies_len: 0 };
+        pages.push((head.to_vec(), bodies.to_vec()));
+        Ok(Extent { source: self.clone(), at })
+    }
+}
+
+fn empty() -> Tree {
+    Tree::new(|_, key, facts, body| (key.to_vec(), [facts, body].concat()))
+}
+
+fn evict(tree: &mut Tree, before: &Tree, saved: &Tree) {
+    let mut from = Some(Arc::default());
+    while let Some(key) = from {
+        from = tree.evict(before, saved, &key);
+    }
+}
+
+fn reopened(saved: &Tree, file: &Arc<FakeFile>) -> Tree {
+    let mut tree = empty();
+    for (_, branch) in saved.directory() {
+        let head = |at: Location| file.pages.lock().unwrap()[at.offset as usize].0.clone();
+        let heads = branch.into_iter().map(|at| (head(at), Extent { source: file.clone(), at }));
+        tree.load_branch(heads.collect()).unwrap();
+    }
+    tree
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Put(Vec<u8>, Option<usize>),
+    Remove,
+    /// Of as many neighbours as empty a page or a branch.
+    RemoveFrom(usize),
+    /// Begins a save point, or does the next branch of the one that is under way.
+    Save {
+        new_file: bool,
+    },
+    Restart,
+}
+
+fn step() -> impl Strategy<Value = (Vec<u8>, Step)> {
+    let body = proptest::option::weighted(0.8, prop_oneof![20 => 0..200_usize, 1 => Just(20_000)]);
+    let step = prop_oneof![
+        40 => (vec(any::<u8>(), 0..3), body).prop_map(|(facts, body)| Step::Put(facts, body)),
+        10 => Just(Step::Remove),
+        2 => (1..12_usize).prop_map(Step::RemoveFrom),
+        12 => any::<bool>().prop_map(|new_file| Step::Save { new_file }),
+        1 => Just(Step::Restart),
+    ];
+    (vec(0..3_u8, 0..6), step)
+}
+
+proptest! {
+    #[test]
+    fn r5_a_tree_is_an_ordered_map_wherever_its_bodies_are(steps in vec(step(), 0..300)) {
+        let (mut tree, mut file) = (empty(), Arc::<FakeFile>::default());
+        let mut map = BTreeMap::<Vec<u8>, (Vec<u8>, Vec<u8>)>::new();
+        let mut saving: Option<(Tree, Tree, Arc<[u8]>)> = None;
+        for (nth, (key, step)) in steps.into_iter().enumerate() {
+            match step {
+                Step::Put(facts, body) => {
+                    let body = body.map(|len| vec![nth as u8; len]);
+                    let (old_facts, old_body) = map.remove(&key).unzip();
+                    prop_assert_eq!(tree.put(&key, &facts, body.as_deref()), old_facts);
+                    map.insert(key.clone(), (facts, body.or(old_body).unwrap_or_default()));
+                }
+                Step::Remove => prop_assert_eq!(tree.remove(&key), map.remove(&key).unzip().0),
+                Step::RemoveFrom(count) => {
+                    let keys = map.range(key.clone()..).take(count).map(|(key, _)| key.clone());
+                    for key in keys.collect::<Vec<_>>() {
+                        prop_assert_eq!(tree.remove(&key), map.remove(&key).unzip().0);
+                    }
+                }
+                Step::Save { new_file } => saving = match saving {
+                    Some((before, saved, from)) => {
+                        tree.evict(&before, &saved, &from).map(|next| (before, saved, next))
+                    }
+                    None => {
+                        file = if new_file { Arc::default() } else { file };
+                        Some((tree.clone(), tree.write(1, &mut file).unwrap(), Arc::default()))
+                    }
+                },
+                Step::Restart => tree = reopened(&tree.write(1, &mut file).unwrap(), &file),
+            }
+            let mut reader = BodyReader::default();
+            let found = tree.walk(&key, |key, facts, body| {
+                (key.to_vec(), (facts.to_vec(), reader.read(&body()).to_vec()))
+            });
+            prop_assert!(found.eq(map.clone().split_off(&key)));
+            prop_assert_eq!(tree.len(), map.len() as u64);
+        }
+        let records = map.into_iter().map(|(key, (facts, body))| (key, [facts, body].concat()));
+        prop_assert_eq!(tree.hash(1), crate::machine::hash_of(records));
+    }
+}
+
+#[test]
+fn r5_a_save_point_writes_what_changed_and_only_newer_bodies_stay_in_memory() {
+    let (mut tree, mut file) = (empty(), Arc::<FakeFile>::default());
+    let put =
+        |tree: &mut Tree, key: u16| drop(tree.put(&key.to_be_bytes(), b"facts", Some(b"body")));
+    let in_memory =
+        |tree: &Tree| tree.walk(&[], |_, _, body| body()).filter(|body| !body.is_on_disk()).count();
+    (0..1_000).for_each(|key| put(&mut tree, key * 2));
+    let before = tree.clone();
+    let saved = before.write(1, &mut file).unwrap();
+    // Every page changes while it is being written.
+    (0..500).for_each(|key| put(&mut tree, key * 4 + 1));
+    evict(&mut tree, &before, &saved);
+    assert_eq!(in_memory(&tree), 500);
+
+    let mut tree = tree.write(1, &mut file).unwrap();
+    let pages = file.pages.lock().unwrap().len();
+    put(&mut tree, 700);
+    assert_eq!(in_memory(&tree.write(1, &mut file).unwrap()), 0);
+    assert_eq!(file.pages.lock().unwrap().len(), pages + 1);
+}
