@@ -8,6 +8,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use compact_str::CompactString;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
@@ -95,9 +96,18 @@ pub enum NameError {
 }
 
 /// Separates bots that share one group (guarantee A4): 1 to 64 of `A–Z a–z 0–9 . _ -`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct Prefix(String);
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[serde(transparent)]
+// Nearly every command and effect has one, and a short one costs no allocation so.
+pub struct Prefix(CompactString);
+
+impl<'de> Deserialize<'de> for Prefix {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = CompactString::deserialize(deserializer)?;
+        check_name("prefix", &text).map_err(serde::de::Error::custom)?;
+        Ok(Self(text))
+    }
+}
 
 impl Prefix {
     /// Checks and takes a prefix.
@@ -110,7 +120,7 @@ impl Prefix {
     pub fn new(text: impl Into<String>) -> Result<Self, NameError> {
         let text = text.into();
         check_name("prefix", &text)?;
-        Ok(Self(text))
+        Ok(Self(text.into()))
     }
 
     /// The text.
@@ -134,7 +144,7 @@ impl TryFrom<String> for Prefix {
 
 impl From<Prefix> for String {
     fn from(prefix: Prefix) -> String {
-        prefix.0
+        prefix.0.into()
     }
 }
 

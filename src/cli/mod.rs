@@ -16,6 +16,8 @@ pub(crate) mod encryption;
 pub(crate) mod failure;
 pub(crate) mod frame;
 pub(crate) mod health;
+#[cfg(feature = "mimalloc")]
+mod memory;
 pub(crate) mod node_args;
 pub(crate) mod nodes;
 pub(crate) mod operate;

@@ -71,7 +71,10 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     // frees a killed process's memory before it closes its sockets: lean is fast to fail over. A
     // kernel that cannot say so has none.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    #[cfg(feature = "mimalloc")]
+    builder.on_thread_park(super::memory::give_back);
+    let runtime = builder.enable_all().build();
     runtime.map_err(|error| Failure::Other(format!("cannot start a runtime: {error}")))
 }
 

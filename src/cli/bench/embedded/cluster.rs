@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
+use super::api::Api;
 use super::{Fault, process};
 use crate::cli::client::Client;
 use crate::config::HostPort;
@@ -294,44 +295,13 @@ impl Cluster {
     }
 
     /// The coordination API of a node in another process.
-    pub(crate) fn api(&self) -> Result<Api, Fault> {
-        let base = format!("http://{}/v1/bench", self.elsewhere());
-        Ok(Api { http: client()?, base, bearer: self.secret.bearer() })
+    pub(crate) async fn api(&self) -> Result<Api, Fault> {
+        Api::connect(&self.elsewhere(), &self.secret.bearer()).await
     }
 
     pub(crate) async fn stop(&mut self) {
         self.others.clear();
         self.node.shutdown().await;
-    }
-}
-
-/// The coordination API of one node.
-#[derive(Clone)]
-pub(crate) struct Api {
-    http: reqwest::Client,
-    base: String,
-    bearer: String,
-}
-
-impl Api {
-    pub(crate) async fn post(&self, path: &str, body: Value) -> Result<Value, Fault> {
-        let request = self.http.post(format!("{}/{path}", self.base)).json(&body);
-        let answer = request.header("authorization", &self.bearer).send().await?;
-        let (status, text) = (answer.status(), answer.text().await?);
-        if !status.is_success() {
-            return Err(format!("POST {path}: {status} {text}").into());
-        }
-        Ok(serde_json::from_str(&text)?)
-    }
-
-    pub(crate) async fn delete(&self, path: &str) -> Result<(), Fault> {
-        let request = self.http.delete(format!("{}/{path}", self.base));
-        let answer = request.header("authorization", &self.bearer).send().await?;
-        let status = answer.status();
-        if !status.is_success() {
-            return Err(format!("DELETE {path}: {status} {}", answer.text().await?).into());
-        }
-        Ok(())
     }
 }
 

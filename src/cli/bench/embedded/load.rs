@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Fault;
 use super::cluster::Cluster;
@@ -266,28 +266,31 @@ pub(crate) async fn over_http(
     in_flight: usize,
     length: Duration,
 ) -> Result<Many, Fault> {
-    let api = cluster.api()?;
-    let opened = api.post("sessions", json!({ "lease_ms": 60_000 })).await?;
+    let opened = cluster.api().await?.call("POST", "sessions", r#"{"lease_ms":60000}"#).await?;
+    let mut callers = Vec::with_capacity(in_flight);
+    for _ in 0..in_flight {
+        callers.push(cluster.api().await?);
+    }
     let session = opened["session"].clone();
     let chats = Arc::new(Chats::new(count));
     let meter = Arc::new(Meter::new(length));
-    let workers = (0..in_flight).map(|number| {
-        let (api, session) = (api.clone(), session.clone());
+    let workers = callers.into_iter().enumerate().map(|(number, mut api)| {
+        let session = session.clone();
         let (chats, meter) = (chats.clone(), meter.clone());
         async move {
             let mut walk = Walk(0x9e37_79b9_7f4a_7c15 ^ ((number as u64 + 1) << 20));
             while meter.goes_on() {
                 let chat = walk.next(chats.states.len());
                 let wait_ms = PATIENCE.as_millis() as u64;
-                let body = json!({
-                    "session": session, "key": format!("bench:{chat}"), "wait_ms": wait_ms
-                });
-                let granted = api.post("turns", body).await?;
+                let body =
+                    format!(r#"{{"session":{session},"key":"bench:{chat}","wait_ms":{wait_ms}}}"#);
+                let granted = api.call("POST", "turns", &body).await?;
                 match (granted["fence"].as_u64(), &granted["ticket"]) {
                     (Some(fence), Value::Number(ticket)) => {
                         chats.enter(chat, fence);
                         chats.leave(chat);
-                        api.delete(&format!("turns/{ticket}?session={session}")).await?;
+                        api.call("DELETE", &format!("turns/{ticket}?session={session}"), "")
+                            .await?;
                         meter.turn_done();
                     }
                     _ => {
@@ -299,7 +302,7 @@ pub(crate) async fn over_http(
         }
     });
     try_join_all(workers.map(|worker| async { tokio::spawn(worker).await? })).await?;
-    api.delete(&format!("sessions/{session}")).await?;
+    cluster.api().await?.call("DELETE", &format!("sessions/{session}"), "").await?;
     let meter = Arc::into_inner(meter).ok_or("a worker is still there")?;
     Ok(meter.finish(&chats))
 }

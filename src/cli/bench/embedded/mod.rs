@@ -3,6 +3,7 @@
 //! Load that comes through HTTP measures mostly its own client. So this process embeds a node and calls it; the
 //! two others are processes of their own. All are on loopback, and every commit is synced.
 
+mod api;
 mod cluster;
 mod limits;
 mod load;

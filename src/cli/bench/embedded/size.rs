@@ -15,12 +15,12 @@ use super::cluster::{Cluster, Who};
 use super::{Fault, load, process};
 use crate::bot::{Bot, Coordination, Ctx, Route};
 use crate::cli::bench::args::SizeArgs;
-use crate::cli::bench::report::Report;
+use crate::cli::bench::report::{Checks, Report};
 use crate::cli::output::with_progress;
 use crate::coordinator::CoordinatorOptions;
 use crate::provider::webhook::WebhookProvider;
 use crate::raft;
-use crate::store::GroupStore;
+use crate::store::{GroupStore, Store};
 use crate::tls::Mode;
 use crate::types::{ChatKey, Message, Prefix};
 
@@ -30,6 +30,8 @@ const AT_ONCE: u32 = 250;
 const UNDER_WAY: u32 = 4 * AT_ONCE;
 /// How long the bot may take for those.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// Chats whose replies are read again, spread evenly over all.
+const SAMPLE: u32 = 10_000;
 /// What an open console asks for, once a second.
 const CONSOLE: [&str; 3] = ["/cluster/status", "/console/state?after=0", "/bot/dead"];
 
@@ -47,6 +49,8 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &SizeArgs) -> Result<Re
     with_progress(|| "save points".to_owned(), cluster.saved()).await;
     idle(&cluster, "filled", &[], seconds, &mut report).await?;
 
+    read_back(&cluster, chats, &mut report).await?;
+
     cluster.lead(Who::Here).await?;
     let (client, file) = (cluster.client()?, cluster.dir().join("backup"));
     let ((), grants) = load::grants_during(&cluster, sleep(length)).await?;
@@ -58,7 +62,7 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &SizeArgs) -> Result<Re
     report.add("backup_file", "MiB", vec![file.metadata()?.len() as f64 / f64::from(1 << 20)]);
 
     report.add("restart", "s", timed("a restart", cluster.restart()).await?);
-    report.add("rss_restarted", "MiB", cluster.resident_mib()?[..1].to_vec());
+    idle(&cluster, "restarted", &[], seconds, &mut report).await?;
     report.add(
         "snapshot",
         "s",
@@ -102,6 +106,27 @@ async fn idle(
     Ok(())
 }
 
+fn chat(number: u32) -> ChatKey {
+    ChatKey::new("web", format!("user-{number}"))
+}
+
+/// Reads the replies of chats at rest: each has one.
+async fn read_back(cluster: &Cluster, chats: u32, report: &mut Report) -> Result<(), Fault> {
+    let store = GroupStore::new(cluster.group(), Prefix::new("size")?);
+    let (mut took, mut checks) = (Vec::new(), Checks::default());
+    for number in (0..chats).step_by((chats / SAMPLE).max(1) as usize) {
+        let began = Instant::now();
+        let replies = store.outbox(&chat(number).to_string(), 0, 2).await?;
+        took.push(began.elapsed().as_secs_f64() * 1_000.0);
+        checks.lost +=
+            u64::from(!replies.iter().any(|reply| reply.in_reply_to == format!("m-{number}")));
+        checks.doubled += u64::from(replies.len() > 1);
+    }
+    report.add("read_at_rest", "ms", took);
+    report.checked(checks);
+    Ok(())
+}
+
 async fn fill(cluster: &Cluster, chats: u32) -> Result<(), Fault> {
     let store = GroupStore::new(cluster.group(), Prefix::new("size")?);
     let coordination = Coordination::new(store.coordinator(CoordinatorOptions::default()));
@@ -115,8 +140,7 @@ async fn fill(cluster: &Cluster, chats: u32) -> Result<(), Fault> {
     let bot = bot.provider(WebhookProvider::new("web")).store(store).coordination(coordination);
     let bot = bot.build().await?;
     bot.start().await?;
-    let message =
-        |n| Message::text(format!("m-{n}"), ChatKey::new("web", format!("user-{n}")), "hello");
+    let message = |n| Message::text(format!("m-{n}"), chat(n), "hello");
     for first in (0..chats).step_by(AT_ONCE as usize) {
         let count = AT_ONCE.min(chats - first);
         timeout(PATIENCE, room.acquire_many(count)).await??.forget();
