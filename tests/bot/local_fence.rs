@@ -1,11 +1,11 @@
-//! A store of the user's own that cannot compare and set (guarantee C4).
+//! A store of the user's own that cannot compare and set (guarantee C4), or is slow.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use botmesh::bot::{Bot, Convo, Coordination, Flow, FlowId, Result};
+use botmesh::bot::{Bot, Convo, Coordination, Flow, FlowId, Result, Route};
 use botmesh::clock::{BootInstant, ManualClock};
 use botmesh::coordinator::CoordinatorOptions;
 use botmesh::steps;
@@ -25,6 +25,9 @@ use super::support::{PAST_LEASE, until};
 struct Plain {
     rows: Arc<dyn Store>,
     commits: Arc<Mutex<Vec<String>>>,
+    /// With this it can do everything, but slowly: the record of a send takes so long to arrive, and what is read of
+    /// an outbox twice that to return.
+    delay: Option<Duration>,
 }
 
 #[async_trait]
@@ -36,7 +39,7 @@ impl Store for Plain {
         true
     }
     fn supports(&self, _feature: Feature) -> bool {
-        false
+        self.delay.is_some()
     }
     async fn read(
         &self,
@@ -58,6 +61,9 @@ impl Store for Plain {
         by: Authority<'_>,
         mut ops: Vec<Op>,
     ) -> std::result::Result<Vec<Revision>, CommitError> {
+        if self.delay.is_some() {
+            return self.rows.commit(by, ops).await;
+        }
         self.commits.lock().push(format!("{by:?}"));
         for op in &mut ops {
             if let Op::Put { expect, .. } | Op::Delete { expect, .. } = op {
@@ -100,7 +106,11 @@ impl Store for Plain {
         after: u64,
         limit: usize,
     ) -> std::result::Result<Vec<OutboxEntry>, StoreError> {
-        self.rows.outbox(chat, after, limit).await
+        let read = self.rows.outbox(chat, after, limit).await;
+        if let Some(delay) = self.delay {
+            tokio::time::sleep(2 * delay).await;
+        }
+        read
     }
     async fn outbox_owner(
         &self,
@@ -118,6 +128,10 @@ impl Store for Plain {
         sender: Incarnation,
         within: Duration,
     ) -> std::result::Result<bool, CommitError> {
+        if let Some(delay) = self.delay {
+            tokio::time::sleep(delay).await;
+            return self.rows.mark_sent(chat, up_to, sender, Duration::ZERO).await;
+        }
         self.rows.mark_sent(chat, up_to, sender, within).await
     }
     async fn rekey(
@@ -226,7 +240,7 @@ async fn c4_a_store_that_cannot_compare_and_set_is_warned_of_and_fenced_locally(
     for name in ["a", "b"] {
         let prefix = MemoryHub::default_prefix();
         let rows: Arc<dyn Store> = Arc::new(hub.store(prefix.clone()));
-        let plain = Plain { rows, commits: Arc::default() };
+        let plain = Plain { delay: None, rows, commits: Arc::default() };
         let options = CoordinatorOptions {
             replica_id: Some(ReplicaId(name.to_owned())),
             ..CoordinatorOptions::default()
@@ -294,4 +308,24 @@ async fn c4_a_store_that_cannot_compare_and_set_is_warned_of_and_fenced_locally(
     assert!(late.lock().iter().all(|said| !said), "a lost turn says nothing");
     assert_eq!(a.3.commits.lock().len(), before, "a lost turn writes nothing");
     ann.says("milk").await.hears("tea and milk").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn g3_a_reply_that_is_recorded_while_its_outbox_is_read_goes_out_once() {
+    let (hub, prefix) = (MemoryHub::with_clock(ManualClock::new()), MemoryHub::default_prefix());
+    let (provider, delay) = (ScriptedProvider::new("test"), Duration::from_millis(10));
+    let rows = Arc::new(hub.store(prefix.clone()));
+    let coordinator = MemoryCoordinator::with(&hub, prefix, CoordinatorOptions::default());
+    let bot = Bot::builder()
+        .provider(provider.clone())
+        .store(Plain { rows, commits: Arc::default(), delay: Some(delay) })
+        .coordination(Coordination::new(coordinator))
+        .on(Route::Any, async |ctx| Ok(ctx.reply("hello").await?));
+    let bot = bot.build().await.unwrap();
+    bot.start().await.unwrap();
+    provider.user("ann").says("hi").await.hears("hello").await;
+    // Paused time passes only when nothing else can happen.
+    tokio::time::sleep(10 * delay).await;
+    assert_eq!(provider.resent(), 0);
+    bot.stop().await.unwrap();
 }

@@ -104,6 +104,9 @@ async fn pass(services: &Arc<Services>, room: &str, tries: &mut Tries) -> Pass {
         return Pass::GiveUp;
     };
     let Some(me) = services.coordinator.incarnation() else { return Pass::GiveUp };
+    // Asked before anything is read: that record may be applied during a read, which then shows a sent entry as
+    // unsent, or an entry of the next owner.
+    let unmarked = services.sender.unmarked(room, me);
     match services.store.outbox_owner(room).await {
         Ok(owner) if owner == Some(me) => {}
         Ok(_) => return Pass::Empty,
@@ -112,25 +115,23 @@ async fn pass(services: &Arc<Services>, room: &str, tries: &mut Tries) -> Pass {
             return Pass::Wait(tries.failed(services.clock.now()));
         }
     }
-    let mut page = match unsent(services, room).await {
+    let page = match unmarked {
+        Some(number) => unsent_after(services, room, number).await,
+        None => unsent(services, room).await,
+    };
+    let page = match page {
         Ok(page) => page,
         Err(error) => {
             tracing::warn!(room = %hidden(room), %error, "the outbox cannot be read");
             return Pass::Wait(tries.failed(services.clock.now()));
         }
     };
-    // Whether there is more than this page tells of, by what is not recorded yet.
-    let full = page.len() == PAGE;
-    if let Some(number) = services.sender.unmarked(room, me) {
-        let in_doubt = page.iter().any(|entry| entry.number <= number);
-        page.retain(|entry| entry.number > number);
-        if in_doubt && !page.is_empty() {
-            // Recorded before the next goes out: one at most is in doubt.
-            if let Some(pass) = mark(services, room, number, me).await {
-                return pass;
-            }
-        }
+    if let Some(number) = unmarked.filter(|_| !page.is_empty()) {
+        // Recorded before the next goes out: one at most is in doubt.
+        return mark(services, room, number, me).await.unwrap_or(Pass::More);
     }
+    // Whether there is more than this page tells of.
+    let full = page.len() == PAGE;
     let last = page.last().filter(|_| !full).map(|entry| entry.number);
     for entry in &page {
         tries.at(entry.number);
@@ -167,18 +168,24 @@ fn unknown(services: &Services, chat: &ChatKey, entry: &OutboxEntry) -> OnUnknow
 /// The first entries that were not sent.
 async fn unsent(services: &Services, room: &str) -> Result<Vec<OutboxEntry>, StoreError> {
     let known = services.sender.sent(room);
-    let mut after = known;
+    let page = unsent_after(services, room, known).await?;
+    if !page.is_empty() || known == 0 {
+        return Ok(page);
+    }
+    // What was remembered may be of an outbox that is gone: look at all of it.
+    services.sender.forget(room);
+    unsent_after(services, room, 0).await
+}
+
+async fn unsent_after(
+    services: &Services,
+    room: &str,
+    mut after: u64,
+) -> Result<Vec<OutboxEntry>, StoreError> {
     loop {
         let mut page = services.store.outbox(room, after, PAGE).await?;
-        match page.last() {
-            None if after == known && known > 0 => {
-                // What was remembered may be of an outbox that is gone: look at all of it.
-                services.sender.forget(room);
-                return Box::pin(unsent(services, room)).await;
-            }
-            None => return Ok(page),
-            Some(last) => after = last.number,
-        }
+        let Some(last) = page.last() else { return Ok(page) };
+        after = last.number;
         page.retain(|entry| entry.unsent);
         if !page.is_empty() {
             return Ok(page);
