@@ -73,7 +73,7 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     #[cfg(feature = "mimalloc")]
-    builder.on_thread_park(super::memory::give_back);
+    super::memory::give_back(&mut builder);
     let runtime = builder.enable_all().build();
     runtime.map_err(|error| Failure::Other(format!("cannot start a runtime: {error}")))
 }
