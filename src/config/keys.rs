@@ -110,7 +110,7 @@ pub const KEYS: &[Key] = &[
     key(
         "dedupe_ids",
         "1000000",
-        "message ids recognised at most, alike on all nodes; each takes some 80 bytes of memory",
+        "message ids recognised at most, alike on all nodes; each takes some 50 bytes of memory",
     ),
     key("snapshot_every", "50000", "log entries after which a snapshot is built; 50 at the least"),
     key(

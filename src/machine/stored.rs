@@ -80,6 +80,14 @@ impl Machine {
 
     /// Reads what [`Frozen::write`] wrote.
     pub fn read(from: &mut dyn Read) -> Result<Self, LoadError> {
+        Self::read_with(from, &mut |_, _| {})
+    }
+
+    /// The same; `took` is called after each record, with the length of its value.
+    pub(crate) fn read_with(
+        from: &mut dyn Read,
+        took: &mut dyn FnMut(&mut Loading, usize),
+    ) -> Result<Self, LoadError> {
         let mut from = Checked { inner: from, crc: 0 };
         if &from.bytes::<8>()? != MAGIC {
             return Err(LoadError::Corrupt("it does not begin like a state".into()));
@@ -105,6 +113,7 @@ impl Machine {
             from.fill(&mut key, key_len)?;
             from.fill(&mut value, value_len)?;
             loading.take(&key, &value);
+            took(&mut loading, value.len());
         }
         let crc = from.crc;
         if u32::from_le_bytes(from.bytes()?) != crc {
@@ -140,6 +149,20 @@ impl Loading {
             Ok(None) => {}
             Err(fault) if self.fault.is_none() => self.fault = Some(fault),
             Err(_) => {}
+        }
+    }
+
+    /// What was taken so far.
+    pub(crate) fn freeze(&self) -> Frozen {
+        Frozen { tables: self.tables.freeze() }
+    }
+
+    /// Goes on with the pages that were written of that. Nothing may have been taken in between.
+    pub(crate) fn evict(&mut self, saved: SavedPages) {
+        for (tag, _, saved) in saved.trees {
+            if let Some(tree) = self.tables.tree_mut(tag) {
+                *tree = saved;
+            }
         }
     }
 

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, unfold};
 use futures_util::{FutureExt, Stream, StreamExt};
+use tokio::sync::Semaphore;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
@@ -40,6 +41,8 @@ use crate::types::Incarnation;
 
 /// Requests under way on one connection, besides those that wait for a change. Further ones wait in the socket.
 const IN_FLIGHT_MAX: usize = 8_192;
+/// Of those, queries that read from disk. Each takes a thread, and its result stays until the bot reads on.
+const QUERIES_MAX: usize = 32;
 /// About as much is written at once.
 const CHUNK_BYTES: usize = 64 << 10;
 /// Events of a session that are taken at once.
@@ -54,6 +57,7 @@ struct Connection {
     body: BodyDataStream,
     frames: FrameReader,
     in_flight: FuturesUnordered<Answering>,
+    queries: Arc<Semaphore>,
     /// Ends the requests that wait for a change.
     waiting: HashMap<u64, AbortHandle>,
     /// Requests that open a session of the bot.
@@ -83,6 +87,7 @@ pub(super) fn serve(
         body: body.into_data_stream(),
         frames: FrameReader::new(wire::CLIENT_FRAME_BYTES_MAX),
         in_flight: FuturesUnordered::new(),
+        queries: Arc::new(Semaphore::new(QUERIES_MAX)),
         waiting: HashMap::new(),
         opening: HashSet::new(),
         sessions: Vec::new(),
@@ -264,10 +269,14 @@ impl Connection {
                     }
                     continue;
                 }
-                ClientMessage::Query(query) => async move {
-                    (id, Some(ServerMessage::Result(run_query(&*group, query).await)))
+                ClientMessage::Query(query) => {
+                    let queries = self.queries.clone();
+                    async move {
+                        let _permit = queries.acquire().await;
+                        (id, Some(ServerMessage::Result(run_query(&*group, query).await)))
+                    }
+                    .boxed()
                 }
-                .boxed(),
                 ClientMessage::Execute(command, may_wait_ms) => {
                     if opens_replica(&command) {
                         self.opening.insert(id);

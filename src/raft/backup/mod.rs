@@ -17,6 +17,8 @@ use std::path::Path;
 
 use crate::group::BlobId;
 use crate::machine::{Frozen, Machine};
+use crate::raft::storage::state::batching::Waits;
+use crate::raft::storage::state::spill::Spill;
 use crate::raft::storage::{files, snapshot};
 use crate::raft::types::SnapshotMeta;
 
@@ -70,6 +72,7 @@ fn each_blob(blobs: &Path, mut with: impl FnMut(&str, &Path) -> io::Result<()>) 
 
 /// Reads a copy whole and checks it; its files go into this directory, where one is named.
 pub(crate) fn read(from: &Path, root: Option<&Path>) -> io::Result<(SnapshotMeta, Machine)> {
+    let spill = Spill::new(root.or(from.parent()).unwrap_or(Path::new("")), &Waits::default());
     let mut from = BufReader::with_capacity(1 << 18, File::open(from)?);
     let mut magic = [0; MAGIC.len()];
     from.read_exact(&mut magic).map_err(damaged)?;
@@ -78,7 +81,7 @@ pub(crate) fn read(from: &Path, root: Option<&Path>) -> io::Result<(SnapshotMeta
             "it is no backup, or one of a newer version: use the program that wrote it",
         ));
     }
-    read_files(&mut from, root).and_then(|()| snapshot::read(from)).map_err(damaged)
+    read_files(&mut from, root).and_then(|()| snapshot::read(from, spill)).map_err(damaged)
 }
 
 /// Adds the way out, where the fault is the copy's.

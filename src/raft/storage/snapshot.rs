@@ -18,6 +18,8 @@ use parking_lot::Mutex;
 
 use super::files;
 use super::files::OpenError;
+use super::state::batching::Waits;
+use super::state::spill::Spill;
 use crate::codec;
 use crate::codec::Kind;
 use crate::machine::{Frozen, LoadError, Machine};
@@ -115,8 +117,9 @@ impl Snapshots {
         &self,
         meta: &SnapshotMeta,
         received: &SnapshotFile,
+        waits: &Waits,
     ) -> io::Result<Machine> {
-        let (found, machine) = load(&received.path)?;
+        let (found, machine) = self.load(&received.path, waits)?;
         if found != *meta {
             return Err(invalid("the snapshot is not the one that was announced"));
         }
@@ -130,6 +133,11 @@ impl Snapshots {
             self.adopt(&beside, meta)?;
         }
         Ok(machine)
+    }
+
+    /// Reads a file and checks it whole.
+    pub(crate) fn load(&self, path: &Path, waits: &Waits) -> io::Result<(SnapshotMeta, Machine)> {
+        read(BufReader::with_capacity(1 << 18, File::open(path)?), Spill::new(&self.dir, waits))
     }
 
     /// Gives a synced file its name.
@@ -208,16 +216,12 @@ fn head(from: &mut impl Read) -> io::Result<SnapshotMeta> {
     codec::open(Kind::SnapshotHead, &bytes).map_err(|error| invalid(error.to_string()))
 }
 
-/// Reads a file and checks it whole.
-pub(crate) fn load(path: &Path) -> io::Result<(SnapshotMeta, Machine)> {
-    read(BufReader::with_capacity(1 << 18, File::open(path)?))
-}
-
 /// Reads a state to the end of what it is in, and checks it whole.
-pub(crate) fn read(from: impl Read) -> io::Result<(SnapshotMeta, Machine)> {
+pub(crate) fn read(from: impl Read, mut spill: Spill) -> io::Result<(SnapshotMeta, Machine)> {
     let mut from = Summed { inner: from, crc: 0 };
     let meta = head(&mut from)?;
-    let machine = Machine::read(&mut from).map_err(|error| match error {
+    let machine = Machine::read_with(&mut from, &mut |loading, bytes| spill.took(loading, bytes));
+    let machine = machine.map_err(|error| match error {
         LoadError::Newer(why) => io::Error::new(io::ErrorKind::Unsupported, why),
         error => invalid(error.to_string()),
     })?;

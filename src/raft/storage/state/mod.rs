@@ -31,6 +31,7 @@ pub(crate) mod records;
 pub(crate) mod replica;
 pub(crate) mod rewrite;
 pub(crate) mod saver;
+pub(crate) mod spill;
 pub(crate) mod staged;
 #[cfg(test)]
 mod tests;
@@ -186,7 +187,8 @@ impl StateStore {
             false => OpenedRecords::default(),
         };
         let flushed = state.as_ref().and_then(|(at, _)| at.last_applied);
-        let replica = opening::begin(root, state, passed_over, &snapshots, log.last_purged())?;
+        let replica =
+            opening::begin(root, state, passed_over, &snapshots, log.last_purged(), &waits)?;
 
         let (applied, _) = watch::channel(replica.last_applied);
         let (ending, _) = watch::channel(replica.machine.is_ending());
@@ -461,7 +463,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     ) -> io::Result<()> {
         let (snapshots, waits) = (self.shared.snapshots.clone(), self.shared.waits.clone());
         let installing = meta.clone();
-        let install = move || waits.write(|| snapshots.install(&installing, &snapshot));
+        let install = move || waits.write(|| snapshots.install(&installing, &snapshot, &waits));
         let machine = env::off_thread(install).await.map_err(io::Error::other)?;
         let machine = machine.map_err(|error| match snapshot::is_newer(&error) {
             true => self.halt(format!(

@@ -87,8 +87,9 @@ pub(crate) fn begin(
     passed_over: bool,
     snapshots: &Snapshots,
     purged: Option<LogId>,
+    waits: &Waits,
 ) -> Result<Replica, OpenError> {
-    let replica = newest(root, save_point, snapshots)?;
+    let replica = newest(root, save_point, snapshots, waits)?;
     let purged = purged.map(|purged| purged.index);
     let begins = replica.last_applied.map(|applied| applied.index);
     if purged <= begins {
@@ -111,12 +112,13 @@ fn newest(
     root: &Path,
     save_point: Option<(SavedAt, Machine)>,
     snapshots: &Snapshots,
+    waits: &Waits,
 ) -> Result<Replica, OpenError> {
     let saved_at = save_point.as_ref().and_then(|(at, _)| at.last_applied);
     if let Some(snapshot) = snapshots.current()
         && snapshot.meta.last_log_id > saved_at
     {
-        match snapshot::load(&snapshot.snapshot.path) {
+        match snapshots.load(&snapshot.snapshot.path, waits) {
             Ok((meta, machine)) => {
                 return Ok(Replica {
                     machine,

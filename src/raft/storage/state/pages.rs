@@ -141,15 +141,22 @@ pub(crate) struct PageFile {
 impl PageFile {
     /// Opens or creates the file in `dir`, which is `place` or is going to be.
     pub(crate) fn open(dir: &Path, place: &Path) -> std::io::Result<Self> {
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(dir.join(NAME))?;
+        let file = Self::open_as(&dir.join(NAME), place.join(NAME))?;
         sync_dir(dir)?;
-        let bytes = file.metadata()?.len();
-        let source = Arc::new(Source { file, path: place.join(NAME) });
+        Ok(file)
+    }
+
+    /// One without a name, which is gone with the last page that is in it.
+    pub(crate) fn temporary(dir: &Path) -> std::io::Result<Self> {
+        let path = dir.join(format!("pages-{}.tmp", uuid::Uuid::new_v4()));
+        let file = Self::open_as(&path, path.clone())?;
+        fs::remove_file(path)?;
+        Ok(file)
+    }
+
+    fn open_as(now: &Path, path: PathBuf) -> std::io::Result<Self> {
+        let file = File::options().read(true).write(true).create(true).truncate(false).open(now)?;
+        let (bytes, source) = (file.metadata()?.len(), Arc::new(Source { file, path }));
         Ok(Self { source, bytes, live_bytes: 0, trusted_from: 0, directory: Directory::default() })
     }
 

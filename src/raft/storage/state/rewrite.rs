@@ -95,7 +95,11 @@ impl Rewrite {
             let is_bloated = bytes
                 > self.above.max(disk.enough_bytes(BLOAT)).max(pages.live_bytes / 4)
                 || pages.bytes > self.above.max(pages.live_bytes * PAGES_BLOAT);
-            is_bloated && waits.has_room_for(bytes + pages.live_bytes)
+            let (copy, waste) = (bytes + pages.live_bytes, pages.bytes - pages.live_bytes);
+            // Waste must not take the room that it needs to be got rid of.
+            let is_last_chance =
+                || waste > self.above.max(copy) / 4 && !waits.has_room_for(copy + pages.live_bytes);
+            (is_bloated || is_last_chance()) && waits.has_room_for(copy)
         })
     }
 

@@ -3,11 +3,15 @@
 use std::fs;
 use std::path::Path;
 
-use super::rewrite::names;
+use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+
+use super::rewrite::{names, open_with, seldom};
 use super::staging::changes;
 use super::{apply, entry, hash, many, open, put, row, value};
 use crate::machine::paged::Fetch;
 use crate::machine::{Machine, hash_of};
+use crate::raft::storage::disk_space::DiskSpace;
+use crate::raft::storage::small_disk::SmallDisk;
 use crate::raft::storage::state::StateStore;
 use crate::raft::storage::state::batching::Waits;
 use crate::raft::storage::state::disk::Disk;
@@ -88,6 +92,41 @@ async fn m4_pages_that_are_cut_off_or_damaged_are_set_aside_and_a_torn_end_is_no
         assert_eq!(value(&state, "row-00070"), is_whole.then_some(vec![1; 40]));
         assert_eq!(names(dir.path()) == ["state"], is_whole);
     }
+}
+
+#[tokio::test]
+async fn r5_the_bodies_of_a_snapshot_leave_memory_while_it_is_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let (log, mut state, _) = open(dir.path());
+    apply(&mut state, vec![entry(1, many(0, 4000, 1))]).await;
+    state.get_snapshot_builder().await.build_snapshot().await.unwrap();
+    let expected = hash(&state);
+    drop((log, state));
+    // From the snapshot, and then from the save point that was made of it.
+    for _ in 0..2 {
+        let (_log, state, _) = open(dir.path());
+        assert!(is_on_disk(&state, "row-00700") && is_on_disk(&state, "row-02000"));
+        assert_eq!(hash_of(state.read(Machine::freeze).records()), expected);
+        assert_eq!(fs::read_dir(dir.path().join("snapshots")).unwrap().count(), 1);
+        state.save().await;
+    }
+}
+
+/// The disk has room for the state twice, and not for as much waste as is usually let be.
+#[tokio::test]
+async fn m4_pages_that_were_replaced_do_not_fill_a_tight_disk() {
+    let Some(small) = SmallDisk::mount("210m") else { return };
+    let disk = std::sync::Arc::new(DiskSpace::new(small.path(), 1 << 20));
+    let (_log, mut state) = open_with(&small.path().join("n1"), Some(disk.clone()), seldom());
+    // 56 MiB, of which each round replaces 4.
+    for index in 1..=60 {
+        let rows = (0..16).map(|n| put(&format!("{}-{n}", index % 14), vec![1; 256 << 10]));
+        apply(&mut state, vec![entry(index, rows.collect())]).await;
+        let saved = tokio::time::timeout(std::time::Duration::from_secs(60), state.save()).await;
+        assert!(saved.is_ok() && !disk.look(), "full in round {index}");
+        assert_eq!(state.saved_log_id(), state.last_applied());
+    }
+    assert!(value(&state, "0-0").is_some());
 }
 
 /// Format 2 for ever: a change here makes stored states unreadable.

@@ -1,0 +1,58 @@
+//! Keeps the bodies of a snapshot that is being read out of memory.
+//!
+//! A node that has the memory for its state has to have enough to join or recover, too. So bodies go to a temporary
+//! file as they come, and the first save point moves them to their place.
+
+use std::path::{Path, PathBuf};
+
+use super::batching::Waits;
+use super::failed::Failed;
+use super::pages::PageFile;
+use crate::machine::stored::Loading;
+
+/// Bytes of values that are gathered in memory.
+const GATHERED_MAX: usize = if cfg!(test) { 64 << 10 } else { 16 << 20 };
+
+pub(crate) struct Spill {
+    dir: PathBuf,
+    waits: Waits,
+    /// A small state needs none.
+    file: Option<PageFile>,
+    gathered: usize,
+    has_failed: bool,
+}
+
+impl Spill {
+    pub(crate) fn new(dir: &Path, waits: &Waits) -> Self {
+        Self {
+            dir: dir.to_owned(),
+            waits: waits.copying(),
+            file: None,
+            gathered: 0,
+            has_failed: false,
+        }
+    }
+
+    /// Counts a value that was read, and spills once there is enough.
+    pub(crate) fn took(&mut self, loading: &mut Loading, bytes: usize) {
+        self.gathered += bytes;
+        if self.gathered < GATHERED_MAX || self.has_failed {
+            return;
+        }
+        self.gathered = 0;
+        if let Err(why) = self.write(loading) {
+            tracing::warn!(%why, "the rest of the snapshot stays in memory until the next save point");
+            self.has_failed = true;
+        }
+    }
+
+    fn write(&mut self, loading: &mut Loading) -> Result<(), Failed> {
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(PageFile::temporary(&self.dir)?),
+        };
+        let (saved, _) = file.write(&loading.freeze(), &self.waits)?;
+        loading.evict(saved);
+        Ok(())
+    }
+}
