@@ -273,7 +273,7 @@ pub trait RemoteMachine: Send + Sync {
     fn read_session(&self, read: &mut dyn FnMut(&dyn SessionReads));
 
     /// Asks the node that this process is connected to. The result is never older than what that node sent
-    /// before.
+    /// before the call. One that is read from disk may be overtaken by later answers.
     async fn query(&self, query: Query, deadline: BootInstant) -> Result<QueryResult, Unavailable>;
 
     /// Waits until the result differs from `seen`, however long that takes.

@@ -21,9 +21,8 @@
 //! everything that leaves a table (records, hashes) is in key order or independent of order.
 
 use std::borrow::Borrow;
-use std::cmp::Reverse;
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, BinaryHeap, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, Hash};
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
@@ -398,21 +397,10 @@ impl<K: Hash + Clone, V: Clone, S: Shelf<K, V>> Group<K, V, S> {
 }
 
 impl<K: Ord + Hash + Clone, V: Clone> Table<K, V, BTreeMap<K, V>> {
-    /// The entries of a range in key order. The shards are merged as far as somebody reads, so a few rows cost a
-    /// look into each shard however many follow them.
+    /// The entries of a range in key order.
     pub(crate) fn range(&self, range: impl RangeBounds<K>) -> impl Iterator<Item = (&K, &V)> {
-        let bounds = (range.start_bound(), range.end_bound());
-        let mut shards: Vec<_> =
-            self.shards().map(|shard| shard.range::<K, _>(bounds).peekable()).collect();
-        let firsts = shards.iter_mut().enumerate();
-        let mut next: BinaryHeap<Reverse<(&K, usize)>> =
-            firsts.filter_map(|(at, shard)| Some(Reverse((shard.peek()?.0, at)))).collect();
-        std::iter::from_fn(move || {
-            let Reverse((_, at)) = next.pop()?;
-            let entry = shards[at].next();
-            next.extend(shards[at].peek().map(|(key, _)| Reverse((*key, at))));
-            entry
-        })
+        assert_eq!(self.places.groups * self.places.each, 1, "a sorted table has one shard");
+        self.groups[0].live[0].map.range(range)
     }
 }
 
@@ -503,8 +491,8 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_in_order_across_shards() {
-        let mut table: Table<u32, u32, BTreeMap<_, _>> = Table::new(16);
+    fn a_range_is_in_order() {
+        let mut table: Table<u32, u32, BTreeMap<_, _>> = Table::new(1);
         (0..1_000).for_each(|key| assert!(table.insert(key, key + 1).is_none()));
         let found = table.range(100..900).map(|(key, value)| (*key, *value));
         assert!(found.eq((100..900).map(|key| (key, key + 1))));

@@ -10,8 +10,8 @@
 //!               (the empty key)                      →  the hash of those records
 //! ```
 //!
-//! A program without pages takes a record with the empty key for damage, and begins from snapshot and log. That is
-//! what lets a node go back to it.
+//! A program without pages takes a record with the empty key for damage, so it never takes such a save point
+//! for a state without rows.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -119,7 +119,7 @@ impl PageSource for Source {
             if let Err(error) = fs::rename(&self.path, self.path.with_extension("damaged")) {
                 tracing::error!(%error, "the damaged pages cannot be set aside");
             }
-            fatal("the state on disk is damaged, and the next start rebuilds it from snapshot and log", &why)
+            fatal("the state on disk is damaged, so check the disk; the next start rebuilds it from snapshot and log", &why)
         })
     }
 }
