@@ -229,22 +229,24 @@ impl ChatKey {
         if self.participant.as_deref() == Some("") {
             return Err(NameError::Empty { what: "participant" });
         }
+        // Escaping leaves no control character, and at most triples a byte.
+        let bytes =
+            self.channel.len() + self.chat.len() + self.participant.as_ref().map_or(0, String::len);
+        if 3 * bytes + "::".len() <= KEY_BYTES_MAX {
+            return Ok(());
+        }
         check_key("chat key", &self.to_string())
     }
 }
 
 impl fmt::Display for ChatKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}:{}",
-            utf8_percent_encode(&self.channel, PART),
-            utf8_percent_encode(&self.chat, PART)
-        )?;
-        match &self.participant {
-            Some(who) => write!(f, ":{}", utf8_percent_encode(who, PART)),
-            None => Ok(()),
+        utf8_percent_encode(&self.channel, PART).try_for_each(|piece| f.write_str(piece))?;
+        for part in std::iter::once(&self.chat).chain(&self.participant) {
+            f.write_str(":")?;
+            utf8_percent_encode(part, PART).try_for_each(|piece| f.write_str(piece))?;
         }
+        Ok(())
     }
 }
 

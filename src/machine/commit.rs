@@ -39,8 +39,15 @@ pub(crate) struct Draft<'a> {
     revision: u64,
     /// Rows put (revision) and deleted (`None`).
     rows: BTreeMap<&'a RowKey, Option<Revision>>,
-    acknowledged: BTreeSet<TicketKey>,
+    /// Only the holder's ticket can be.
+    acknowledged: Option<TicketKey>,
     released: BTreeSet<TicketKey>,
+    /// The operations after the one that is looked at. What none of them can see is not noted, which spares the
+    /// usual commit all allocations.
+    later: &'a [Op],
+    /// Whether messages are posted after the operations.
+    pub(crate) posts_follow: bool,
+    op_count: u64,
     /// Messages posted, by digest.
     posted: BTreeSet<Digest>,
     /// By how much each queue became longer, or shorter.
@@ -165,7 +172,10 @@ impl<'a> Draft<'a> {
             acting,
             revision: machine.tables.meta.revision,
             rows: BTreeMap::new(),
-            acknowledged: BTreeSet::new(),
+            acknowledged: None,
+            later: &[],
+            posts_follow: false,
+            op_count: 0,
             released: BTreeSet::new(),
             posted: BTreeSet::new(),
             lines: BTreeMap::new(),
@@ -177,7 +187,9 @@ impl<'a> Draft<'a> {
 
     /// Goes through all operations of a commit.
     pub(crate) fn ops(&mut self, ops: &'a [Op]) -> Result<(), Refusal> {
+        self.op_count = ops.len() as u64;
         for (place, op) in ops.iter().enumerate() {
+            self.later = &ops[place + 1..];
             let place = u32::try_from(place).unwrap_or(u32::MAX);
             self.op(op).map_err(|fault| match fault {
                 Rejection::Superseded(found) => Refusal::Superseded { op: place, found },
@@ -210,19 +222,34 @@ impl<'a> Draft<'a> {
                 if self.machine.acting_replica(*to, prefix).is_none() {
                     return Err(Rejection::SessionExpired);
                 }
-                self.leave_unhandled(prefix, *ticket).map(drop)
+                self.unhandled(prefix, *ticket).map(|key| self.note_release(key, false))
             }
             Op::GiveUp { prefix, ticket } => {
-                let key = self.leave_unhandled(prefix, *ticket)?;
-                let queue = QueueKey::clone(&self.machine.live_ticket(key).queue);
-                *self.lines.entry(queue).or_default() -= 1;
-                Ok(())
+                self.unhandled(prefix, *ticket).map(|key| self.note_release(key, true))
             }
             Op::Home { prefix, channel, lead } => {
                 check_key(channel)?;
                 check_key(lead.as_deref().unwrap_or_default())?;
                 Ok(self.prefix(prefix)?)
             }
+        }
+    }
+
+    fn note_row(&mut self, row: &'a RowKey, revision: Option<Revision>) {
+        if self.later.iter().any(|op| matches!(op, Op::Put { .. } | Op::Delete { .. })) {
+            self.rows.insert(row, revision);
+        }
+    }
+
+    /// Notes that a ticket is given back; with `ends`, that it leaves its queue.
+    fn note_release(&mut self, key: TicketKey, ends: bool) {
+        if self.later.is_empty() && !self.posts_follow {
+            return;
+        }
+        self.released.insert(key);
+        if ends {
+            let queue = QueueKey::clone(&self.machine.live_ticket(key).queue);
+            *self.lines.entry(queue).or_default() -= 1;
         }
     }
 
@@ -255,13 +282,13 @@ impl<'a> Draft<'a> {
         self.revision += 1;
         // A row without any time to live has ended before the next operation looks.
         let lives = ttl_ms != Some(0);
-        self.rows.insert(row, lives.then_some(Revision(self.revision)));
+        self.note_row(row, lives.then_some(Revision(self.revision)));
         Ok(())
     }
 
     fn delete(&mut self, row: &'a RowKey, expect: Expect) -> Result<(), Rejection> {
         self.expect(row, expect)?;
-        self.rows.insert(row, None);
+        self.note_row(row, None);
         Ok(())
     }
 
@@ -280,7 +307,7 @@ impl<'a> Draft<'a> {
 
     fn acknowledge(&mut self, prefix: &Prefix, ticket: TicketId) -> Result<(), Rejection> {
         let key = self.holds(prefix, ticket)?;
-        self.acknowledged.insert(key);
+        self.acknowledged = Some(key);
         Ok(())
     }
 
@@ -294,17 +321,12 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The holder lets go of its own message, which must be journaled and still to be handled.
-    fn leave_unhandled(
-        &mut self,
-        prefix: &Prefix,
-        ticket: TicketId,
-    ) -> Result<TicketKey, Rejection> {
+    /// The holder's own message, which must be journaled and still to be handled.
+    fn unhandled(&self, prefix: &Prefix, ticket: TicketId) -> Result<TicketKey, Rejection> {
         let key = self.holds(prefix, ticket)?;
-        if self.acknowledged.contains(&key) || !self.machine.tables.journal.contains(&key) {
+        if self.acknowledged == Some(key) || !self.machine.tables.journal.contains(&key) {
             return Err(self.fenced(Some(key), prefix));
         }
-        self.released.insert(key);
         Ok(key)
     }
 
@@ -315,15 +337,12 @@ impl<'a> Draft<'a> {
         let acting = self.acting.holder.as_ref().and_then(owner);
         let ours = |key: &TicketKey| acting.is_some() && owner(key) == acting;
         let Some(key) = key.filter(ours) else { return Err(self.fenced(key, prefix)) };
-        let acknowledged = self.acknowledged.contains(&key);
+        let acknowledged = self.acknowledged == Some(key);
         let may = acknowledged || self.machine.can_release(key);
-        if !may || !self.released.insert(key) {
+        if !may || self.released.contains(&key) {
             return Err(self.fenced(Some(key), prefix));
         }
-        if acknowledged || self.machine.is_last_attempt(key) {
-            let queue = QueueKey::clone(&self.machine.live_ticket(key).queue);
-            *self.lines.entry(queue).or_default() -= 1;
-        }
+        self.note_release(key, acknowledged || self.machine.is_last_attempt(key));
         Ok(())
     }
 
@@ -333,12 +352,12 @@ impl<'a> Draft<'a> {
         let Some(key) = key.filter(|key| self.acting.holder == Some(*key)) else {
             return Err(self.fenced(key, prefix));
         };
-        let done = self.acknowledged.contains(&key) || !self.machine.tables.journal.contains(&key);
-        let queue = QueueKey::clone(&self.machine.live_ticket(key).queue);
-        if !done || queue.kind != QueueKind::Turn || !self.released.insert(key) {
+        let done = self.acknowledged == Some(key) || !self.machine.tables.journal.contains(&key);
+        let queue = &self.machine.live_ticket(key).queue;
+        if !done || queue.kind != QueueKind::Turn || self.released.contains(&key) {
             return Err(self.fenced(Some(key), prefix));
         }
-        *self.lines.entry(queue).or_default() -= 1;
+        self.note_release(key, true);
         Ok(())
     }
 
@@ -352,20 +371,25 @@ impl<'a> Draft<'a> {
         check_value(&send.body)?;
         self.prefix(prefix)?;
         let known = self.machine.prefix_id(prefix);
-        let name = known.map(|prefix| Arc::new(ChatName { prefix, chat: chat.to_owned() }));
+        let name = known.map(|prefix| ChatName { prefix, chat: chat.to_owned() });
         let outbox = name.as_ref().and_then(|name| self.machine.tables.outboxes.get(name));
-        let stored = name.zip(outbox).is_some_and(|(name, outbox)| {
+        let before = outbox.map_or(0, |outbox| outbox.last - outbox.sent);
+        let unsent_max = u64::from(self.machine.tables.meta.limits.outbox_unsent_max);
+        if before + self.op_count <= unsent_max {
+            // There is room even if every operation adds an entry here.
+            return Ok(());
+        }
+        let stored = name.map(Arc::new).zip(outbox).is_some_and(|(name, outbox)| {
             self.machine.knows_id(&name, &outbox, &send_digest(&name, &send.id))
         });
         if stored || !self.sent.insert((prefix, chat, &send.id)) {
             return Ok(());
         }
-        let before = outbox.map_or(0, |outbox| outbox.last - outbox.sent);
         let unsent = self.unsent.entry((prefix, chat)).or_default();
         if !send.deliver && before + *unsent == 0 {
             return Ok(());
         }
-        if before + *unsent >= u64::from(self.machine.tables.meta.limits.outbox_unsent_max) {
+        if before + *unsent >= unsent_max {
             return Err(Limit::OutboxEntries.into());
         }
         *unsent += 1;

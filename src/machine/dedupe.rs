@@ -92,7 +92,7 @@ impl Machine {
         self.tables.meta.seen += 1;
         let order = self.tables.meta.seen;
         let seen = SeenMessage { body: marks.body, seen_ms: self.tables.meta.now_ms, order };
-        if let Some(old) = self.tables.seen.set(&marks.own, &seen) {
+        if let Some(old) = self.tables.seen.set_with_body(&marks.own, &seen, &[]) {
             self.index.seen.remove(old.order);
         }
         self.index.seen.push(order, marks.own);
@@ -188,5 +188,5 @@ impl Machine {
 }
 
 fn keys_row(prefix: &Prefix, chat: &str) -> RowKey {
-    RowKey { table: Table::Kv, prefix: prefix.clone(), key: format!("{KEYS_ROW}{chat}") }
+    RowKey { table: Table::Kv, prefix: prefix.clone(), key: [KEYS_ROW, chat].concat() }
 }

@@ -5,6 +5,8 @@
 //! every node has to come to the same value. Parts are fed with their lengths, so that ("ab", "c")
 //! and ("a", "bc") differ.
 
+use smallvec::SmallVec;
+
 /// 128 bits.
 pub(crate) type Digest = [u8; 16];
 
@@ -13,9 +15,9 @@ const KEY: (u64, u64) = (0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908);
 /// The digest of several parts.
 pub(crate) fn of_parts(parts: &[&[u8]]) -> Digest {
     let size = parts.iter().map(|part| part.len() + 8).sum();
-    let mut bytes = Vec::with_capacity(size);
+    let mut bytes = SmallVec::<[u8; 512]>::with_capacity(size);
     for part in parts {
-        bytes.extend((part.len() as u64).to_le_bytes());
+        bytes.extend_from_slice(&(part.len() as u64).to_le_bytes());
         bytes.extend_from_slice(part);
     }
     of(&bytes)

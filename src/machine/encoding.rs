@@ -2,11 +2,15 @@
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use super::records::LoadError;
 
 /// The longest value of a record: the answers of one batch, or a row.
 pub(crate) const VALUE_LEN_MAX: u32 = 64 * 1024 * 1024;
+
+/// Bytes that are nearly always few. An apply makes dozens of these for each message, so they stay off the heap.
+pub(crate) type ShortBytes = SmallVec<[u8; 96]>;
 
 fn config() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<{ VALUE_LEN_MAX as usize }>()
@@ -17,6 +21,14 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(128);
     encode_onto(value, &mut bytes);
     bytes
+}
+
+pub(crate) fn encode_short<T: Serialize>(value: &T) -> ShortBytes {
+    let mut bytes = [0; 96];
+    match bincode::serde::encode_into_slice(value, &mut bytes, config()) {
+        Ok(len) => ShortBytes::from_buf_and_len(bytes, len),
+        Err(_) => encode(value).into(),
+    }
 }
 
 pub(crate) fn encode_onto<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command::{RowKey, Table};
 use super::digest::{self, Digest};
-use super::encoding::{decode, encode};
+use super::encoding::{ShortBytes, decode, encode};
 use super::paged::{Facts, PackedKey, unpack};
 use super::records::{LoadError, OutboxEntry, Row};
 use crate::types::{Incarnation, Prefix, Revision};
@@ -174,8 +174,10 @@ pub(crate) fn send_digest(chat: &ChatName, id: &str) -> Digest {
 const PACKED_HERE: &str = "the key was packed by `pack`";
 
 /// A text may hold zeros, but UTF-8 has no byte 255. So each byte is raised by one, and a zero ends them.
-fn pack_text(text: &str, packed: &mut Vec<u8>) {
-    packed.extend(text.bytes().map(|byte| byte + 1));
+fn pack_text(text: &str, packed: &mut ShortBytes) {
+    let begin = packed.len();
+    packed.extend_from_slice(text.as_bytes());
+    packed[begin..].iter_mut().for_each(|byte| *byte += 1);
     packed.push(0);
 }
 
@@ -187,8 +189,8 @@ fn unpack_text(packed: &[u8]) -> (String, &[u8]) {
 }
 
 impl PackedKey for Digest {
-    fn pack(&self) -> Vec<u8> {
-        self.to_vec()
+    fn pack(&self) -> ShortBytes {
+        ShortBytes::from_slice(self)
     }
 
     fn unpack(packed: &[u8]) -> Self {
@@ -197,8 +199,8 @@ impl PackedKey for Digest {
 }
 
 impl PackedKey for RowKey {
-    fn pack(&self) -> Vec<u8> {
-        let mut packed = Vec::with_capacity(self.prefix.as_str().len() + self.key.len() + 2);
+    fn pack(&self) -> ShortBytes {
+        let mut packed = ShortBytes::new();
         packed.push(self.table as u8);
         pack_text(self.prefix.as_str(), &mut packed);
         packed.extend_from_slice(self.key.as_bytes());
@@ -214,10 +216,8 @@ impl PackedKey for RowKey {
 }
 
 impl PackedKey for ChatName {
-    fn pack(&self) -> Vec<u8> {
-        // With room for the number of an entry.
-        let mut packed = Vec::with_capacity(self.chat.len() + 14);
-        packed.extend_from_slice(&self.prefix.0.to_be_bytes());
+    fn pack(&self) -> ShortBytes {
+        let mut packed = ShortBytes::from_slice(&self.prefix.0.to_be_bytes());
         pack_text(&self.chat, &mut packed);
         packed
     }
@@ -230,7 +230,7 @@ impl PackedKey for ChatName {
 
 /// The chat, then how many bytes the number has, then those.
 impl PackedKey for EntryKey {
-    fn pack(&self) -> Vec<u8> {
+    fn pack(&self) -> ShortBytes {
         let number = &self.number.to_be_bytes()[self.number.leading_zeros() as usize / 8..];
         let mut packed = self.chat.pack();
         packed.push(number.len() as u8);

@@ -107,7 +107,7 @@ impl Index {
         index.build_outboxes(tables)?;
         for (key, row) in tables.rows.matching(|row| row.expires_ms.is_some()) {
             if let Some(expires) = row.expires_ms {
-                index.row_ends.insert((expires, key.pack().into()));
+                index.row_ends.insert((expires, key.pack()[..].into()));
             }
         }
         let seen = tables.seen.iter().map(|(id, seen)| (seen.order, id));

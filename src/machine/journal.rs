@@ -61,6 +61,7 @@ impl Machine {
         }
         let acting = self.acting_for(by).map_err(Reply::Refused)?;
         let mut draft = Draft::new(self, &acting);
+        draft.posts_follow = true;
         draft.ops(ops).map_err(Reply::Refused)?;
         messages.iter().try_for_each(|message| draft.post(prefix, message)).map_err(Reply::Full)?;
         self.perform(&acting, ops, effects);

@@ -15,7 +15,7 @@ use super::commit::Acting;
 use super::digest::Digest;
 use super::facts::{ChatName, EntryFacts, EntryKey, Outbox, PrefixId, send_digest};
 use super::index::SEARCHED_IDS_MAX;
-use super::paged::Fetch;
+use super::paged::{Fetch, PackedKey};
 use super::records::OutboxEntry;
 use super::reply::{Effect, Reply};
 use super::state::Machine;
@@ -209,6 +209,10 @@ impl Machine {
             return Reply::NotYours;
         }
         let (mut sent, last) = (outbox.sent, outbox.last);
+        if outbox.keep == 0 {
+            // These are taken out below, so they need no change.
+            sent = sent.max(up_to.min(last));
+        }
         while sent < last {
             let key = chat.entry(sent + 1);
             let entry = self.tables.entries.get(&key).expect("unsent entries are listed");
@@ -287,8 +291,8 @@ impl Machine {
         after: u64,
         limit: usize,
     ) -> Fetch<Vec<OutboxEntry>> {
-        let entries = self.tables.entries.range(&chat.entry(after.saturating_add(1)));
-        let entries = entries.take_while(|(key, ..)| key.chat == *chat).take(limit);
-        Fetch::all(entries.map(|(_, facts, body)| (facts, body)).collect(), EntryFacts::into_entry)
+        let entries =
+            self.tables.entries.range_within(&chat.entry(after.saturating_add(1)), chat.pack());
+        Fetch::all(entries.take(limit).collect(), EntryFacts::into_entry)
     }
 }

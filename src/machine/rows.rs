@@ -7,7 +7,7 @@
 use super::command::RowKey;
 use super::facts::RowFacts;
 use super::limits::SWEEP_MAX;
-use super::paged::{Fetch, PackedKey};
+use super::paged::{Body, Fetch, PackedKey};
 use super::records::Row;
 use super::reply::Effect;
 use super::state::Machine;
@@ -37,10 +37,10 @@ impl Machine {
         if let Some(old) = self.tables.rows.set_with_body(key, &facts, body)
             && let Some(expires) = old.expires_ms
         {
-            self.index.row_ends.remove(&(expires, key.pack().into()));
+            self.index.row_ends.remove(&(expires, key.pack()[..].into()));
         }
         if let Some(expires) = expires_ms {
-            self.index.row_ends.insert((expires, key.pack().into()));
+            self.index.row_ends.insert((expires, key.pack()[..].into()));
         }
         effects.push(Effect::RowChanged(key.clone()));
         revision
@@ -49,7 +49,7 @@ impl Machine {
     pub(crate) fn delete_row(&mut self, key: &RowKey, effects: &mut Vec<Effect>) {
         if let Some(old) = self.tables.rows.remove(key) {
             if let Some(expires) = old.expires_ms {
-                self.index.row_ends.remove(&(expires, key.pack().into()));
+                self.index.row_ends.remove(&(expires, key.pack()[..].into()));
             }
             effects.push(Effect::RowChanged(key.clone()));
         }
@@ -73,7 +73,12 @@ impl Machine {
     pub(crate) fn fetch_row(&self, key: &RowKey) -> Fetch<Option<Row>> {
         let found =
             self.tables.rows.get_with_body(key).filter(|(row, _)| !self.has_ended(row.expires_ms));
-        Fetch::all(Vec::from_iter(found), RowFacts::into_row).map(|mut rows| rows.pop())
+        match found {
+            Some((row, Body::InMemory(body))) => Fetch::Ready(Some(row.into_row(&body))),
+            found => {
+                Fetch::all(Vec::from_iter(found), RowFacts::into_row).map(|mut rows| rows.pop())
+            }
+        }
     }
 
     /// Up to `limit` rows of a table and prefix after `after`, in key order, ended ones left out.

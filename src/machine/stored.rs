@@ -25,6 +25,8 @@ const MAGIC: &[u8; 8] = b"BOTMESHS";
 const VERSION: u16 = 1;
 /// The longest key of a record: a caller's idempotency key with its prefix, and room.
 const KEY_LEN_MAX: u32 = 16 * 1024;
+/// Records are summed and written in blocks: a checksum of a few bytes at a time is many times slower.
+const BLOCK_BYTES: usize = if cfg!(test) { 256 } else { 64 << 10 };
 
 /// A state held still: cheap to take (shared shards), independent of later applies.
 #[derive(Debug, Clone)]
@@ -103,16 +105,16 @@ impl Machine {
         }
         let count = u64::from_le_bytes(from.bytes()?);
         let mut loading = Loading::new();
-        let (mut key, mut value) = (Vec::new(), Vec::new());
+        let mut record = Vec::new();
         for _ in 0..count {
-            let key_len = u32::from_le_bytes(from.bytes()?);
-            let value_len = u32::from_le_bytes(from.bytes()?);
+            let lengths = u64::from_le_bytes(from.bytes()?);
+            let (key_len, value_len) = (lengths as u32, (lengths >> 32) as u32);
             if key_len > KEY_LEN_MAX || value_len > VALUE_LEN_MAX {
                 return Err(LoadError::Corrupt("a record is longer than any can be".into()));
             }
-            from.fill(&mut key, key_len)?;
-            from.fill(&mut value, value_len)?;
-            loading.take(&key, &value);
+            from.fill(&mut record, key_len + value_len)?;
+            let (key, value) = record.split_at(key_len as usize);
+            loading.take(key, value);
             took(&mut loading, value.len());
         }
         let crc = from.crc;
@@ -201,20 +203,22 @@ impl Frozen {
     /// Writes the whole state in its canonical form: equal states write equal bytes.
     pub fn write(&self, to: &mut dyn Write) -> std::io::Result<()> {
         let mut crc = 0;
-        let mut put = |bytes: &[u8]| {
-            crc = crc32c::crc32c_append(crc, bytes);
-            to.write_all(bytes)
-        };
-        put(MAGIC)?;
-        put(&VERSION.to_le_bytes())?;
-        put(&self.tables.len().to_le_bytes())?;
+        let mut block =
+            [&MAGIC[..], &VERSION.to_le_bytes(), &self.tables.len().to_le_bytes()].concat();
         for (key, value) in self.tables.records(&[]) {
-            put(&length(&key).to_le_bytes())?;
-            put(&length(&value).to_le_bytes())?;
-            put(&key)?;
-            put(&value)?;
+            for part in
+                [&length(&key).to_le_bytes()[..], &length(&value).to_le_bytes(), &key, &value]
+            {
+                block.extend_from_slice(part);
+            }
+            if block.len() >= BLOCK_BYTES {
+                crc = crc32c::crc32c_append(crc, &block);
+                to.write_all(&block)?;
+                block.clear();
+            }
         }
-        to.write_all(&crc.to_le_bytes())
+        block.extend(crc32c::crc32c_append(crc, &block).to_le_bytes());
+        to.write_all(&block)
     }
 
     /// All records in order, as [`Machine::from_records`] takes them.
@@ -317,9 +321,9 @@ impl Checked<'_> {
     /// Fills a buffer without believing the length before the bytes are there.
     fn fill(&mut self, buffer: &mut Vec<u8>, len: u32) -> Result<(), LoadError> {
         buffer.clear();
-        let read = (&mut *self.inner).take(u64::from(len)).read_to_end(buffer)?;
-        if read as u64 != u64::from(len) {
-            return Err(LoadError::Io(std::io::ErrorKind::UnexpectedEof.into()));
+        for begin in (0..len as usize).step_by(BLOCK_BYTES) {
+            buffer.resize((begin + BLOCK_BYTES).min(len as usize), 0);
+            self.inner.read_exact(&mut buffer[begin..])?;
         }
         self.crc = crc32c::crc32c_append(self.crc, buffer);
         Ok(())

@@ -11,7 +11,8 @@
 //! copies. Beside each group stand the keys touched since the last save point, each with whether it existed at
 //! that save point, so a key that came and went in between leaves no record.
 //!
-//! A group begins with one shard and doubles them as it fills, so a small table stays in the processor's cache.
+//! A small table is one shard in one group, so it stays in the processor's cache. Past [`SMALL_RECORDS`] it is spread
+//! over all its groups, each of which doubles its shards as it fills.
 //!
 //! A shard is a [`HashMap`], except where a table must be walked in order ([`Shelf`]): with keys
 //! that are strings behind pointers, each step of a sorted search is a miss of the cache, and
@@ -50,6 +51,9 @@ const GROUP: usize = if cfg!(test) { 2 } else { 64 };
 /// Records of a shard, on average, at which its group doubles them.
 const SHARD_RECORDS: usize = if cfg!(test) { 2 } else { 32 };
 
+/// Records up to which a table is one shard. A copy of so many takes some 100 µs.
+const SMALL_RECORDS: u64 = if cfg!(test) { 4 } else { 2_048 };
+
 /// What a shard has to be able to do.
 pub(crate) trait Shelf<K, V>: Clone + Default {
     fn find<Q>(&self, key: &Q) -> Option<(&K, &V)>
@@ -69,6 +73,8 @@ pub(crate) trait Shelf<K, V>: Clone + Default {
     where
         K: 'a,
         V: 'a;
+    /// Gives back the room that a burst has left.
+    fn shrink(&mut self) {}
 }
 
 /// Both kinds of map do this alike, under the same names.
@@ -94,6 +100,14 @@ macro_rules! as_the_map_does {
             self.insert(key, value)
         }
 
+        fn take<Q>(&mut self, key: &Q) -> Option<(K, V)>
+        where
+            K: Borrow<Q>,
+            Q: Ord + Hash + ?Sized,
+        {
+            self.remove_entry(key)
+        }
+
         fn all<'a>(&'a self) -> impl Iterator<Item = (&'a K, &'a V)>
         where
             K: 'a,
@@ -106,30 +120,15 @@ macro_rules! as_the_map_does {
 
 impl<K: Ord + Clone, V: Clone> Shelf<K, V> for BTreeMap<K, V> {
     as_the_map_does!();
-
-    fn take<Q>(&mut self, key: &Q) -> Option<(K, V)>
-    where
-        K: Borrow<Q>,
-        Q: Ord + Hash + ?Sized,
-    {
-        self.remove_entry(key)
-    }
 }
 
 impl<K: Eq + Hash + Clone, V: Clone> Shelf<K, V> for Hashed<K, V> {
     as_the_map_does!();
 
-    fn take<Q>(&mut self, key: &Q) -> Option<(K, V)>
-    where
-        K: Borrow<Q>,
-        Q: Ord + Hash + ?Sized,
-    {
-        let taken = self.remove_entry(key);
-        // A burst that has passed leaves no empty rooms behind.
+    fn shrink(&mut self) {
         if self.capacity() > ROOM_MIN && self.len() < self.capacity() / 8 {
             self.shrink_to(self.len() * 2);
         }
-        taken
     }
 }
 
@@ -155,9 +154,13 @@ struct Places {
 }
 
 impl Places {
+    fn is_spread(&self) -> bool {
+        self.each > 1
+    }
+
     /// The group of a key, and the bits that pick its shard there.
     fn of<Q: Hash + ?Sized>(&self, key: &Q) -> (usize, usize) {
-        if self.groups * self.each == 1 {
+        if !self.is_spread() {
             return (0, 0);
         }
         let hash = self.spread.hash_one(key);
@@ -175,6 +178,8 @@ fn pick<S>(shards: &Shards<S>, bits: usize) -> &S {
 pub(crate) struct Table<K, V, S = Hashed<K, V>> {
     groups: Vec<Group<K, V, S>>,
     places: Places,
+    /// The most shards, once it is spread.
+    shards_max: usize,
     len: u64,
     /// Whether anything was touched since the last save point; spares a look at every group.
     touched: bool,
@@ -216,20 +221,36 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
     /// where it is small or must be walked in order.
     pub(crate) fn new(shards: usize) -> Self {
         assert!(shards.is_power_of_two(), "a shard is picked by masking");
-        let each = shards.min(GROUP);
-        // All are one empty shard until something is put there.
-        let empty: Shards<S> = [Arc::default()].into();
-        let group = || Group {
-            live: empty.clone(),
-            len: 0,
-            touched: Hashed::default(),
-            value: PhantomData,
-        };
         Self {
-            groups: (0..shards / each).map(|_| group()).collect(),
-            places: Places { spread: RandomState::default(), groups: shards / each, each },
+            groups: vec![Group::new()],
+            places: Places { spread: RandomState::default(), groups: 1, each: 1 },
+            shards_max: shards,
             len: 0,
             touched: false,
+        }
+    }
+
+    /// Counts a record that was put; whether its key is new.
+    fn count(&mut self, is_new: bool) {
+        self.len += u64::from(is_new);
+        if self.len > SMALL_RECORDS && !self.places.is_spread() && self.shards_max > 1 {
+            self.reshard(self.shards_max);
+        }
+    }
+
+    /// Moves all records, so only while they are few.
+    #[cold]
+    fn reshard(&mut self, shards: usize) {
+        self.places.each = shards.min(GROUP);
+        self.places.groups = shards / self.places.each;
+        for old in std::mem::replace(&mut self.groups, vec![Group::new(); self.places.groups]) {
+            for (key, value) in old.live.iter().flat_map(|shard| shard.map.all()) {
+                let (group, shard) = self.places.of(key);
+                self.groups[group].put(&self.places, shard, key.clone(), value.clone());
+            }
+            for (key, existed) in old.touched {
+                self.groups[self.places.of(&key).0].touched.insert(key, existed);
+            }
         }
     }
 
@@ -282,8 +303,8 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
     {
         let (group, shard) = self.places.of(key);
         let group = &mut self.groups[group];
-        let (owned, _) = pick(&group.live, shard).find(key)?;
         if !group.touched.contains_key(key) {
+            let (owned, _) = pick(&group.live, shard).find(key)?;
             group.touched.insert(owned.clone(), true);
             self.touched = true;
         }
@@ -298,7 +319,7 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
             self.touched = true;
         }
         let old = group.put(&self.places, shard, key, value);
-        self.len += u64::from(old.is_none());
+        self.count(old.is_none());
         old
     }
 
@@ -311,7 +332,7 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
         let (key, value): (K, V) = (decode(key)?, decode(value)?);
         let (group, shard) = self.places.of(&key);
         let is_new = self.groups[group].put(&self.places, shard, key, value).is_none();
-        self.len += u64::from(is_new);
+        self.count(is_new);
         Ok(is_new)
     }
 
@@ -320,11 +341,19 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
         K: Borrow<Q>,
         Q: Ord + Hash + ?Sized,
     {
+        if self.len == 0 {
+            return None;
+        }
         let (group, shard) = self.places.of(key);
         let group = &mut self.groups[group];
         // Looked up first, so that removing what is absent copies no shard.
         pick(&group.live, shard).find(key)?;
-        let (key, old) = group.shard_mut(shard).take(key)?;
+        let shard = group.shard_mut(shard);
+        let (key, old) = shard.take(key)?;
+        // A small table keeps its room: tickets come and go by the batch.
+        if self.places.is_spread() {
+            shard.shrink();
+        }
         match group.touched.entry(key) {
             Entry::Vacant(untouched) => drop(untouched.insert(true)),
             // Came and went since the last save point: to that save point it is as if it never was.
@@ -361,7 +390,11 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
                 groups.push(SavePointGroup { live: group.live.clone(), touched });
             }
         }
-        SavePointTable { groups, places: self.places.clone(), value: PhantomData }
+        let changes = SavePointTable { groups, places: self.places.clone(), value: PhantomData };
+        if self.places.is_spread() && self.len <= SMALL_RECORDS / 2 {
+            self.reshard(1);
+        }
+        changes
     }
 
     /// Forgets what changed: the state as it stands is on disk.
@@ -374,6 +407,15 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
 }
 
 impl<K: Hash + Clone, V: Clone, S: Shelf<K, V>> Group<K, V, S> {
+    fn new() -> Self {
+        Self {
+            live: [Arc::default()].into(),
+            len: 0,
+            touched: Hashed::default(),
+            value: PhantomData,
+        }
+    }
+
     fn put(&mut self, places: &Places, shard: usize, key: K, value: V) -> Option<V> {
         let old = self.shard_mut(shard).put(key, value);
         self.len += usize::from(old.is_none());
@@ -399,7 +441,7 @@ impl<K: Hash + Clone, V: Clone, S: Shelf<K, V>> Group<K, V, S> {
 impl<K: Ord + Hash + Clone, V: Clone> Table<K, V, BTreeMap<K, V>> {
     /// The entries of a range in key order.
     pub(crate) fn range(&self, range: impl RangeBounds<K>) -> impl Iterator<Item = (&K, &V)> {
-        assert_eq!(self.places.groups * self.places.each, 1, "a sorted table has one shard");
+        assert_eq!(self.shards_max, 1, "a sorted table has one shard");
         self.groups[0].live[0].map.range(range)
     }
 }
@@ -487,6 +529,20 @@ mod tests {
             let terms = held.records(1).map(|(key, value)| digest::of_record(&key, &value));
             assert_eq!(held.hash(1), terms.fold(0, u64::wrapping_add));
             assert_ne!(held.hash(1), before);
+        }
+    }
+
+    #[test]
+    fn a_table_that_is_spread_and_gathered_again_knows_what_changed() {
+        let mut table: Table<u8, u8> = Table::new(16);
+        let mut saved = BTreeMap::new();
+        for keys in [0..3, 1..100, 98..100, 99..102] {
+            (0..keys.start).for_each(|key| _ = table.remove(&key));
+            keys.clone().for_each(|key| _ = table.insert(key, keys.end));
+            saved.extend(table.save_point().records(1));
+            let saved = saved.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
+            assert!(saved.eq(table.freeze().records(1)), "{keys:?}");
+            assert_eq!(table.places.is_spread(), keys.len() > 4);
         }
     }
 

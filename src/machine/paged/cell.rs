@@ -8,6 +8,8 @@
 //! Numbers are LEB128. A key is the first `shared` bytes of the key before it, then its suffix. The two keys may have
 //! more in common than that, so a cell stays valid when another is put before it.
 
+use crate::machine::encoding::ShortBytes;
+
 /// Where a record's body is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BodyRef {
@@ -75,28 +77,24 @@ impl<'a> Cell<'a> {
     }
 }
 
-/// Appends a cell.
-pub(super) fn write(
-    cells: &mut Vec<u8>,
-    shared: usize,
-    suffix: &[u8],
-    facts: &[u8],
-    body: BodyRef,
-) {
+/// The bytes of a cell.
+pub(super) fn encode(shared: usize, suffix: &[u8], facts: &[u8], body: BodyRef) -> ShortBytes {
     let place = match body {
         BodyRef::Empty => None,
         BodyRef::Slot { slot, .. } => Some(slot * 2 + 1),
         BodyRef::Disk { offset, .. } => Some(offset * 2),
     };
-    write_number(cells, shared);
-    write_number(cells, suffix.len());
-    write_number(cells, number_len(body.len()) + place.map_or(0, number_len) + facts.len());
-    cells.extend_from_slice(suffix);
-    write_number(cells, body.len());
+    let mut cell = ShortBytes::new();
+    write_number(&mut cell, shared);
+    write_number(&mut cell, suffix.len());
+    write_number(&mut cell, number_len(body.len()) + place.map_or(0, number_len) + facts.len());
+    cell.extend_from_slice(suffix);
+    write_number(&mut cell, body.len());
     if let Some(place) = place {
-        write_number(cells, place);
+        write_number(&mut cell, place);
     }
-    cells.extend_from_slice(facts);
+    cell.extend_from_slice(facts);
+    cell
 }
 
 /// How many bytes two keys begin with alike.
@@ -123,7 +121,8 @@ fn read_number(bytes: &[u8], at: &mut usize) -> usize {
     }
 }
 
-fn write_number(bytes: &mut Vec<u8>, mut number: usize) {
+#[inline]
+fn write_number(bytes: &mut ShortBytes, mut number: usize) {
     while number >= 0x80 {
         bytes.push(number as u8 | 0x80);
         number >>= 7;

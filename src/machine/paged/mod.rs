@@ -19,7 +19,7 @@ use std::marker::PhantomData;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::encoding::{decode, encode, record_key};
+use super::encoding::{ShortBytes, decode, encode_short, record_key};
 use super::records::LoadError;
 pub(crate) use body::{Body, Extent, Fetch, Location, PageSource};
 pub(crate) use page::hash_of_head;
@@ -27,7 +27,7 @@ pub(crate) use tree::{PageSink, Tree};
 
 /// A key with a form in bytes that sorts as the key does.
 pub(crate) trait PackedKey: Serialize + DeserializeOwned {
-    fn pack(&self) -> Vec<u8>;
+    fn pack(&self) -> ShortBytes;
     /// Of what [`PackedKey::pack`] made.
     fn unpack(packed: &[u8]) -> Self;
 }
@@ -74,20 +74,21 @@ impl<F: Facts> PagedTable<F> {
     }
 
     pub(crate) fn get(&self, key: &F::Key) -> Option<F> {
-        self.get_with_body(key).map(|(facts, _)| facts)
+        self.tree.facts(&key.pack()).map(unpack)
     }
 
     pub(crate) fn get_with_body(&self, key: &F::Key) -> Option<(F, Body)> {
         self.tree.get(&key.pack()).map(|(facts, body)| (unpack(facts), body))
     }
 
-    /// Sets the facts of a record, which keeps its body if it has one. Returns those it had.
-    pub(crate) fn set(&mut self, key: &F::Key, facts: &F) -> Option<F> {
-        self.tree.put(&key.pack(), &encode(facts), None).map(|old| unpack(&old))
+    /// Sets the facts of a record, which keeps its body if it has one.
+    pub(crate) fn set(&mut self, key: &F::Key, facts: &F) {
+        self.tree.put(&key.pack(), &encode_short(facts), None);
     }
 
+    /// Returns the facts it had.
     pub(crate) fn set_with_body(&mut self, key: &F::Key, facts: &F, body: &[u8]) -> Option<F> {
-        self.tree.put(&key.pack(), &encode(facts), Some(body)).map(|old| unpack(&old))
+        self.tree.put(&key.pack(), &encode_short(facts), Some(body)).map(|old| unpack(&old))
     }
 
     pub(crate) fn remove(&mut self, key: &F::Key) -> Option<F> {
@@ -105,7 +106,19 @@ impl<F: Facts> PagedTable<F> {
 
     /// Their encoded facts alone, which is several times as fast.
     pub(crate) fn encoded_facts(&self, from: &F::Key) -> impl Iterator<Item = &[u8]> + use<'_, F> {
-        self.tree.walk(&from.pack(), |_, facts, _| facts)
+        self.tree.facts_from(&from.pack())
+    }
+
+    /// Facts and bodies from this key on, as long as the packed keys begin with `stem`.
+    pub(crate) fn range_within(
+        &self,
+        from: &F::Key,
+        stem: ShortBytes,
+    ) -> impl Iterator<Item = (F, Body)> + use<'_, F> {
+        let found = self.tree.walk(&from.pack(), move |key, facts, body| {
+            key.starts_with(&stem).then(|| (unpack(facts), body()))
+        });
+        found.map_while(|record| record)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (F::Key, F)> {

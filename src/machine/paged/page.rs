@@ -4,10 +4,11 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use super::body::{Body, BodyReader, Extent};
 use super::cell::{self, BodyRef, Cell, common_len};
-use crate::machine::encoding::{decode_borrowed, encode};
+use crate::machine::encoding::{ShortBytes, decode_borrowed, encode};
 
 /// Records of a page: a lookup passes half of them. Few in the machine's own tests, so that they split pages.
 const RECORDS_MAX: usize = if cfg!(test) { 4 } else { 64 };
@@ -17,6 +18,10 @@ const CELL_BYTES_MAX: usize = 4 << 10;
 const BODY_BYTES_MAX: usize = 16 << 10;
 /// Room to grow that a page gets when it changes, and gives up at the next save point.
 const SPARE_BYTES: usize = 256;
+const CACHE_LINE_BYTES: usize = 64;
+
+/// The least key that a page may hold. Inline, since behind a pointer each step of a search would miss the cache.
+pub(super) type LowerBound = SmallVec<[u8; 31]>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Page {
@@ -62,6 +67,10 @@ struct Position<'a> {
 impl Page {
     fn seek(&self, key: &[u8]) -> Position<'_> {
         let (cells, mut at, mut shared) = (&self.cells[..], 0, 0);
+        // A cell says where the next begins, so a cold page would arrive line by line. These loads overlap.
+        std::hint::black_box(
+            cells.iter().step_by(CACHE_LINE_BYTES).fold(0, |all, byte| all | byte),
+        );
         while let Some(cell) = Cell::read(cells, at) {
             // One that shares more with the key before is below `key` for the same reason as that one.
             if cell.shared <= shared {
@@ -101,34 +110,39 @@ impl Page {
     }
 
     /// Writes a record; without a body, it keeps the one it has. Returns the facts it had.
-    pub(super) fn put(&mut self, key: &[u8], facts: &[u8], body: Option<&[u8]>) -> Option<Vec<u8>> {
+    pub(super) fn put(
+        &mut self,
+        key: &[u8],
+        facts: &[u8],
+        body: Option<&[u8]>,
+    ) -> Option<ShortBytes> {
         let Position { at, shared, found } = self.seek(key);
         let end = found.map_or(at, |cell| cell.end);
-        let old_facts = found.map(|cell| cell.value().0.to_vec());
+        let old_facts = found.map(|cell| ShortBytes::from_slice(cell.value().0));
         let mut place = found.map_or(BodyRef::Empty, |cell| cell.value().1);
         if let Some(body) = body {
             self.free(place);
             place = if body.is_empty() { BodyRef::Empty } else { self.hold(body.into()) };
             self.body_bytes += body.len();
         }
-        let mut new = Vec::with_capacity(key.len() + facts.len() + 16);
-        cell::write(&mut new, shared, &key[shared..], facts, place);
-        self.splice(at..end, &new);
+        self.splice(at..end, &cell::encode(shared, &key[shared..], facts, place));
         self.len += usize::from(old_facts.is_none());
         old_facts
     }
 
     /// Returns the facts it had.
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Vec<u8>> {
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<ShortBytes> {
         let Position { at, found, .. } = self.seek(key);
         let gone = found?;
         let (facts, body) = gone.value();
-        let (facts, mut end, mut new) = (facts.to_vec(), gone.end, Vec::new());
+        let (facts, mut end, mut new) =
+            (ShortBytes::from_slice(facts), gone.end, ShortBytes::new());
         // The next key may lean on bytes that only this one has.
         if let Some(next) = Cell::read(&self.cells, end).filter(|next| next.shared > gone.shared) {
-            let suffix = [&key[gone.shared..next.shared], next.suffix].concat();
+            let mut suffix = ShortBytes::from_slice(&key[gone.shared..next.shared]);
+            suffix.extend_from_slice(next.suffix);
             let (facts, body) = next.value();
-            cell::write(&mut new, gone.shared, &suffix, facts, body);
+            new = cell::encode(gone.shared, &suffix, facts, body);
             end = next.end;
         }
         self.free(body);
@@ -178,7 +192,16 @@ impl Page {
     /// Its records from this key on.
     pub(super) fn cursor(&self, from: &[u8]) -> Cursor<'_> {
         // The first of them shares with its predecessor only what every key between the two has.
-        Cursor { page: self, at: self.seek(from).at, key: from.to_vec() }
+        Cursor { page: self, at: self.seek(from).at, key: ShortBytes::from_slice(from) }
+    }
+
+    /// Their facts alone, which spares putting the keys together.
+    pub(super) fn facts_from(&self, from: &[u8]) -> impl Iterator<Item = &[u8]> + use<'_> {
+        let cells = &self.cells[..];
+        std::iter::successors(Cell::read(cells, self.seek(from).at), |cell| {
+            Cell::read(cells, cell.end)
+        })
+        .map(|cell| cell.value().0)
     }
 
     pub(super) fn is_too_large(&self) -> bool {
@@ -187,8 +210,8 @@ impl Page {
     }
 
     /// Keeps the lower half. Returns the upper one with its first key.
-    pub(super) fn split(&mut self) -> (Arc<[u8]>, Self) {
-        let (mut lower, mut upper) = (Builder::default(), Builder::default());
+    pub(super) fn split(&mut self) -> (LowerBound, Self) {
+        let (mut lower, mut upper) = (Builder::like(self), Builder::like(self));
         let (mut cursor, mut low) = (self.cursor(&[]), None);
         while let Some((facts, body)) = cursor.advance() {
             if lower.page.len < self.len / 2 {
@@ -221,7 +244,7 @@ impl Page {
     ) -> Result<Self, E> {
         let mut bodies = Vec::with_capacity(self.body_bytes);
         let (mut cursor, mut reader) = (self.cursor(&[]), BodyReader::default());
-        let mut builder = Builder::default();
+        let mut builder = Builder::like(self);
         while let Some((facts, body)) = cursor.advance() {
             let place = match body.len() {
                 0 => BodyRef::Empty,
@@ -239,7 +262,7 @@ impl Page {
     }
 
     /// What [`Page::write`] wrote, with its lower bound.
-    pub(super) fn read(head: &[u8], extent: Extent) -> Option<(Arc<[u8]>, Self)> {
+    pub(super) fn read(head: &[u8], extent: Extent) -> Option<(LowerBound, Self)> {
         let Head { hash, len, body_bytes, low, cells } = decode_borrowed(head)?;
         let (cells, extent, hash) = (cells.to_vec().into(), Some(extent), hash.into());
         Some((
@@ -256,7 +279,7 @@ impl Page {
         }
         let (mut own, mut old, mut new) = (self.cursor(&[]), before.cursor(&[]), saved.cursor(&[]));
         let mut pair = old.advance().zip(new.advance());
-        let mut builder = Builder::default();
+        let mut builder = Builder::like(self);
         while let Some((facts, body)) = own.advance() {
             while pair.is_some() && old.key < own.key {
                 pair = old.advance().zip(new.advance());
@@ -278,7 +301,7 @@ pub(super) struct Cursor<'a> {
     pub(super) page: &'a Page,
     at: usize,
     /// Of the record that was returned last.
-    pub(super) key: Vec<u8>,
+    pub(super) key: ShortBytes,
 }
 
 impl<'a> Cursor<'a> {
@@ -300,6 +323,10 @@ struct Builder {
 }
 
 impl Builder {
+    fn like(page: &Page) -> Self {
+        Self { cells: Vec::with_capacity(page.cells.len() + SPARE_BYTES), ..Self::default() }
+    }
+
     fn push(&mut self, key: &[u8], facts: &[u8], body: Body) {
         let place = match body {
             Body::Empty => BodyRef::Empty,
@@ -314,7 +341,7 @@ impl Builder {
 
     fn push_cell(&mut self, key: &[u8], facts: &[u8], body: BodyRef) {
         let shared = common_len(&self.last_key, key);
-        cell::write(&mut self.cells, shared, &key[shared..], facts, body);
+        self.cells.extend_from_slice(&cell::encode(shared, &key[shared..], facts, body));
         key.clone_into(&mut self.last_key);
         self.page.len += 1;
         self.page.body_bytes += body.len();

@@ -95,14 +95,14 @@ proptest! {
                 Step::Put(facts, body) => {
                     let body = body.map(|len| vec![nth as u8; len]);
                     let (old_facts, old_body) = map.remove(&key).unzip();
-                    prop_assert_eq!(tree.put(&key, &facts, body.as_deref()), old_facts);
+                    prop_assert_eq!(tree.put(&key, &facts, body.as_deref()), old_facts.map(Into::into));
                     map.insert(key.clone(), (facts, body.or(old_body).unwrap_or_default()));
                 }
-                Step::Remove => prop_assert_eq!(tree.remove(&key), map.remove(&key).unzip().0),
+                Step::Remove => prop_assert_eq!(tree.remove(&key), map.remove(&key).map(|(facts, _)| facts.into())),
                 Step::RemoveFrom(count) => {
                     let keys = map.range(key.clone()..).take(count).map(|(key, _)| key.clone());
                     for key in keys.collect::<Vec<_>>() {
-                        prop_assert_eq!(tree.remove(&key), map.remove(&key).unzip().0);
+                        prop_assert_eq!(tree.remove(&key), map.remove(&key).map(|(facts, _)| facts.into()));
                     }
                 }
                 Step::Save { new_file } => saving = match saving {
@@ -121,6 +121,7 @@ proptest! {
                 (key.to_vec(), (facts.to_vec(), reader.read(&body()).to_vec()))
             });
             prop_assert!(found.eq(map.clone().split_off(&key)));
+            prop_assert!(tree.facts_from(&key).eq(map.range(key.clone()..).map(|(_, (facts, _))| &facts[..])));
             prop_assert_eq!(tree.len(), map.len() as u64);
         }
         let records = map.into_iter().map(|(key, (facts, body))| (key, [facts, body].concat()));

@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::body::{Body, BodyReader, Extent, Location};
-use super::page::Page;
+use super::page::{LowerBound, Page};
 use crate::machine::digest;
+use crate::machine::encoding::ShortBytes;
 
 /// Pages of a branch; few in the machine's own tests.
 const PAGES_MAX: usize = if cfg!(test) { 4 } else { 128 };
@@ -20,7 +21,7 @@ pub(super) type Record = (Vec<u8>, Vec<u8>);
 /// Makes it of the table's tag and a packed key, facts and body.
 pub(super) type ToRecord = fn(u8, &[u8], &[u8], &[u8]) -> Record;
 /// Pages with their lower bounds.
-type Branch = Vec<(Arc<[u8]>, Arc<Page>)>;
+type Branch = Vec<(LowerBound, Arc<Page>)>;
 
 /// A file that pages are written to.
 pub(crate) trait PageSink {
@@ -33,14 +34,17 @@ pub(crate) trait PageSink {
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
     branches: Arc<Vec<Arc<Branch>>>,
+    /// Those of each branch's first page, side by side for the search.
+    bounds: Arc<Vec<LowerBound>>,
     len: u64,
     to_record: ToRecord,
 }
 
 impl Tree {
     pub(super) fn new(to_record: ToRecord) -> Self {
-        let first = vec![(Arc::default(), Arc::default())];
-        Self { branches: Arc::new(vec![Arc::new(first)]), len: 0, to_record }
+        let first = vec![(LowerBound::new(), Arc::default())];
+        let bounds = Arc::new(vec![LowerBound::new()]);
+        Self { branches: Arc::new(vec![Arc::new(first)]), bounds, len: 0, to_record }
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -49,7 +53,7 @@ impl Tree {
 
     /// The branch that a key belongs to, and the page there.
     fn locate(&self, key: &[u8]) -> (usize, usize) {
-        let branch = self.branches.partition_point(|branch| *branch[0].0 <= *key) - 1;
+        let branch = self.bounds.partition_point(|low| **low <= *key) - 1;
         (branch, self.branches[branch].partition_point(|(low, _)| **low <= *key) - 1)
     }
 
@@ -58,7 +62,7 @@ impl Tree {
         &self.branches[branch][page].1
     }
 
-    fn pages(&self) -> impl Iterator<Item = &(Arc<[u8]>, Arc<Page>)> {
+    fn pages(&self) -> impl Iterator<Item = &(LowerBound, Arc<Page>)> {
         self.branches.iter().flat_map(|branch| branch.iter())
     }
 
@@ -67,8 +71,30 @@ impl Tree {
         page.get(key).map(|(facts, body)| (facts, page.body(body)))
     }
 
+    pub(super) fn facts(&self, key: &[u8]) -> Option<&[u8]> {
+        self.page_of(key).get(key).map(|(facts, _)| facts)
+    }
+
+    /// The facts of each record from this key on.
+    pub(super) fn facts_from(&self, from: &[u8]) -> impl Iterator<Item = &[u8]> + use<'_> {
+        let (first, later) = self.pages_from(from);
+        first.facts_from(from).chain(later.flat_map(|page| page.facts_from(&[])))
+    }
+
+    /// The page of a key, and those after it.
+    fn pages_from(&self, key: &[u8]) -> (&Page, impl Iterator<Item = &Page> + use<'_>) {
+        let (at, page) = self.locate(key);
+        let later = self.branches[at..].iter().flat_map(|branch| branch.iter()).skip(page + 1);
+        (&self.branches[at][page].1, later.map(|(_, page)| &**page))
+    }
+
     /// See [`Page::put`].
-    pub(super) fn put(&mut self, key: &[u8], facts: &[u8], body: Option<&[u8]>) -> Option<Vec<u8>> {
+    pub(super) fn put(
+        &mut self,
+        key: &[u8],
+        facts: &[u8],
+        body: Option<&[u8]>,
+    ) -> Option<ShortBytes> {
         let (at, mut page) = self.locate(key);
         let branches = Arc::make_mut(&mut self.branches);
         let branch = Arc::make_mut(&mut branches[at]);
@@ -84,13 +110,14 @@ impl Tree {
         if branch.len() > PAGES_MAX {
             let upper = branch.split_off(branch.len() / 2);
             branch.shrink_to_fit();
+            Arc::make_mut(&mut self.bounds).insert(at + 1, upper[0].0.clone());
             branches.insert(at + 1, Arc::new(upper));
         }
         old
     }
 
     /// Returns the facts it had.
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Vec<u8>> {
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<ShortBytes> {
         let (at, page) = self.locate(key);
         // Looked up first, so that removing what is absent copies nothing.
         self.branches[at][page].1.get(key)?;
@@ -102,6 +129,9 @@ impl Tree {
             branch.remove(page);
             if branch.is_empty() {
                 branches.remove(at);
+                Arc::make_mut(&mut self.bounds).remove(at);
+            } else if page == 0 {
+                Arc::make_mut(&mut self.bounds)[at] = branch[0].0.clone();
             }
         }
         old
@@ -116,16 +146,15 @@ impl Tree {
     where
         M: FnMut(&[u8], &'a [u8], &dyn Fn() -> Body) -> T,
     {
-        let (at, page) = self.locate(from);
-        let mut cursor = self.branches[at][page].1.cursor(from);
-        let mut later = self.branches[at..].iter().flat_map(|branch| branch.iter()).skip(page + 1);
+        let (first, mut later) = self.pages_from(from);
+        let mut cursor = first.cursor(from);
         std::iter::from_fn(move || {
             loop {
                 match cursor.advance() {
                     Some((facts, body)) => {
                         return Some(make(&cursor.key, facts, &|| cursor.page.body(body)));
                     }
-                    None => cursor = later.next()?.1.cursor(&[]),
+                    None => cursor = later.next()?.cursor(&[]),
                 }
             }
         })
@@ -197,10 +226,13 @@ impl Tree {
             self.len += page.len as u64;
             branch.push((low, Arc::new(page)));
         }
-        let branches = Arc::make_mut(&mut self.branches);
+        let (branches, bounds) =
+            (Arc::make_mut(&mut self.branches), Arc::make_mut(&mut self.bounds));
         if branch.first()?.0.is_empty() {
             branches.clear();
+            bounds.clear();
         }
+        bounds.push(branch[0].0.clone());
         branches.push(Arc::new(branch));
         Some(())
     }
@@ -222,6 +254,6 @@ impl Tree {
                 }
             }
         }
-        self.branches.get(at + 1).map(|next| next[0].0.clone())
+        self.bounds.get(at + 1).map(|next| next[..].into())
     }
 }
