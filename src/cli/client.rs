@@ -6,12 +6,12 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::io::AsyncWriteExt;
 
 use super::failure::Failure;
 use super::node_args::{CallArgs, LeaveArgs};
 use super::{encryption, secret};
 use crate::config::{HostPort, Settings};
+use crate::raft::storage::large_file::LargeFile;
 use crate::raft::{Role, Secret, Status};
 use crate::tls::{Tls, client as tls};
 use crate::types::NodeId;
@@ -89,14 +89,14 @@ impl Client {
             let why = value["message"].as_str().unwrap_or(text.trim());
             return Err(Failure::Refused(format!("{} answers {status}: {why}", self.address)));
         }
-        let mut file = tokio::fs::File::create(to).await.map_err(fault)?;
+        let mut file = LargeFile::create(to).await.map_err(fault)?;
         let (mut pieces, mut bytes) = (answer.bytes_stream(), 0);
         while let Some(piece) = self.in_time(PIECE, pieces.next()).await? {
             let piece = piece.map_err(|error| self.unreached(&error.into()))?;
-            file.write_all(&piece).await.map_err(fault)?;
+            file.append(&piece).await.map_err(fault)?;
             bytes += piece.len() as u64;
         }
-        file.sync_all().await.map_err(fault)?;
+        file.sync().await.map_err(fault)?;
         Ok(bytes)
     }
 

@@ -12,14 +12,14 @@
 pub(crate) mod restore;
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
 use crate::group::BlobId;
 use crate::machine::{Frozen, Machine};
 use crate::raft::storage::state::batching::Waits;
 use crate::raft::storage::state::spill::Spill;
-use crate::raft::storage::{files, snapshot};
+use crate::raft::storage::{files, large_file, snapshot};
 use crate::raft::types::SnapshotMeta;
 
 pub use restore::{Restored, known_peers, recover, restore};
@@ -34,7 +34,15 @@ fn invalid(why: &str) -> io::Error {
 
 /// Writes a copy, synced: this state, and the files that lie beside it.
 pub(crate) fn write(to: &Path, root: &Path, meta: &SnapshotMeta, state: &Frozen) -> io::Result<()> {
-    let mut out = BufWriter::with_capacity(1 << 18, File::create(to)?);
+    large_file::write(to, |out| stream(out, root, meta, state))
+}
+
+fn stream(
+    out: &mut impl Write,
+    root: &Path,
+    meta: &SnapshotMeta,
+    state: &Frozen,
+) -> io::Result<()> {
     out.write_all(MAGIC)?;
     each_blob(&root.join("blobs"), |name, path| {
         let mut file = File::open(path)?;
@@ -43,14 +51,13 @@ pub(crate) fn write(to: &Path, root: &Path, meta: &SnapshotMeta, state: &Frozen)
         out.write_all(name.as_bytes())?;
         let bytes = file.metadata()?.len();
         out.write_all(&bytes.to_le_bytes())?;
-        match io::copy(&mut Read::by_ref(&mut file).take(bytes), &mut out)? == bytes {
+        match io::copy(&mut Read::by_ref(&mut file).take(bytes), out)? == bytes {
             true => Ok(()),
             false => Err(invalid("a file became shorter while it was copied")),
         }
     })?;
     out.write_all(&0_u16.to_le_bytes())?;
-    snapshot::stream(&mut out, meta, state)?;
-    out.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()
+    snapshot::stream(out, meta, state)
 }
 
 /// Calls this for each file that is whole, by its name: `p-PREFIX/DIGEST`.

@@ -16,6 +16,7 @@ pub(crate) mod boots;
 pub(crate) mod data_dir;
 pub(crate) mod disk_space;
 pub(crate) mod files;
+pub(crate) mod large_file;
 pub(crate) mod lock_record;
 pub(crate) mod log;
 pub(crate) mod marker;

@@ -9,17 +9,17 @@
 //! snapshot is damaged could never bring a follower up.
 
 use std::fs::File;
-use std::io::{BufReader, BufWriter, Read, Write};
+use std::io::{BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fs, io};
 
 use parking_lot::Mutex;
 
-use super::files;
 use super::files::OpenError;
 use super::state::batching::Waits;
 use super::state::spill::Spill;
+use super::{files, large_file};
 use crate::codec;
 use crate::codec::Kind;
 use crate::machine::{Frozen, LoadError, Machine};
@@ -101,7 +101,8 @@ impl Snapshots {
             return Ok(current);
         }
         let beside = files::beside(&self.path(meta));
-        let written = write(&beside, meta, state).and_then(|()| self.adopt(&beside, meta));
+        let written = large_file::write(&beside, |out| stream(out, meta, state))
+            .and_then(|()| self.adopt(&beside, meta));
         let mut half = 0;
         if written.is_err() {
             half = fs::metadata(&beside).map_or(0, |found| found.len());
@@ -173,14 +174,6 @@ impl Snapshots {
         });
         self.dir.join(name)
     }
-}
-
-/// Writes a state, synced, under that name.
-fn write(beside: &Path, meta: &SnapshotMeta, state: &Frozen) -> io::Result<()> {
-    let mut out = BufWriter::with_capacity(1 << 18, File::create(beside)?);
-    stream(&mut out, meta, state)?;
-    let file = out.into_inner().map_err(io::IntoInnerError::into_error)?;
-    file.sync_all()
 }
 
 /// Writes a state as a file of its own has it.

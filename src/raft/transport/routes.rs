@@ -15,7 +15,6 @@ use axum::http::HeaderMap;
 use axum::routing::post;
 use futures_util::StreamExt;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
-use tokio::io::AsyncWriteExt;
 
 use super::raft_network::snapshot_deadline;
 use super::rpc::{RpcRequest, RpcResult, answer, failed, has_room};
@@ -30,6 +29,7 @@ use crate::raft::member::{Member, own_propose, own_read_index};
 use crate::raft::membership::stopping;
 use crate::raft::node::shared::NodeState;
 use crate::raft::proposals::renewal_age_max;
+use crate::raft::storage::large_file::LargeFile;
 use crate::raft::time::renewal_age;
 use crate::raft::types::{Proposal, Role, SnapshotFile, TypeConfig};
 
@@ -198,8 +198,8 @@ async fn receive(
             false => Err(wrong(whole.len() as u64)),
         };
     }
-    let mut file = tokio::fs::File::create(path).await?;
-    file.write_all(first).await?;
+    let mut file = LargeFile::create(path).await?;
+    file.append(first).await?;
     let mut written = first.len() as u64;
     while let Some(piece) = stream.next().await {
         let piece = piece.map_err(std::io::Error::other)?;
@@ -207,10 +207,10 @@ async fn receive(
         if written > bytes {
             return Err(wrong(written));
         }
-        file.write_all(&piece).await?;
+        file.append(&piece).await?;
     }
     if written != bytes {
         return Err(wrong(written));
     }
-    file.sync_all().await
+    file.sync().await
 }
