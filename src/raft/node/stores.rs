@@ -11,7 +11,10 @@ use crate::raft::storage::disk_space;
 use crate::raft::storage::disk_space::DiskSpace;
 use crate::raft::storage::files::OpenError;
 use crate::raft::storage::log::{LogOptions, LogStore};
-use crate::raft::storage::state::{StateOptions, StateStore};
+use crate::raft::storage::state::{StateOptions, StateStore, StoredState};
+
+/// Well above what opening the log and the state writes.
+const OPENING_BYTES: u64 = 1 << 30;
 
 /// They are open.
 pub(crate) struct Stores {
@@ -41,17 +44,38 @@ pub(crate) async fn open(
     let opening = dir.clone();
     let open = move || -> Result<Stores, OpenError> {
         disk.to_open()?;
-        #[cfg(feature = "test-util")]
-        let log = match &simulated {
-            Some(place) => LogStore::simulated(&opening, place.disk()),
-            None => LogStore::open(&opening, LogOptions::default())?,
+        let open_log = || {
+            #[cfg(feature = "test-util")]
+            if let Some(place) = &simulated {
+                return Ok(LogStore::simulated(&opening, place.disk()));
+            }
+            LogStore::open(&opening, LogOptions::default())
         };
-        #[cfg(not(feature = "test-util"))]
-        let log = LogStore::open(&opening, LogOptions::default())?;
+        let read_state = || StoredState::read(&opening, state_options, Some(disk.clone()));
+        // Each takes seconds at millions of chats. If room is scarce, the log has it first.
+        let (log, stored) = match env::has_threads() && disk.is_there_for(OPENING_BYTES) {
+            true => side_by_side(open_log, read_state)?,
+            false => (open_log()?, read_state()?),
+        };
         let is_pristine = log.is_pristine();
-        let (disk, hook) = (disk.clone(), hook.clone());
-        let state = StateStore::open(&opening, &log, state_options, hook, Some(disk.clone()))?;
-        Ok(Stores { disk, log, state, is_pristine })
+        let state = StateStore::start(&opening, &log, hook.clone(), stored)?;
+        Ok(Stores { disk: disk.clone(), log, state, is_pristine })
     };
     disk_space::opened(dir.root(), open).await
+}
+
+/// Both have ended when this returns. If both fail, the error is that of the first.
+fn side_by_side<A, B: Send>(
+    first: impl FnOnce() -> Result<A, OpenError>,
+    second: impl Fn() -> Result<B, OpenError> + Sync,
+) -> Result<(A, B), OpenError> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, &second);
+        let first = first();
+        let second = match thread {
+            Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+            Err(_) => second(),
+        };
+        Ok((first?, second?))
+    })
 }

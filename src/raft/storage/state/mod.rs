@@ -63,6 +63,8 @@ use crate::raft::types::{
 };
 use crate::{codec, env, watch};
 use batching::Waits;
+use disk::{Disk, Opened};
+use failed::Failed;
 use mark::StateMark;
 use opening::OpenedRecords;
 use replica::Replica;
@@ -107,6 +109,34 @@ impl Default for StateOptions {
             rewrite_above: 64 << 20,
             saves: true,
         }
+    }
+}
+
+/// What a data directory has of the state. Reading it needs no log.
+pub(crate) struct StoredState {
+    options: StateOptions,
+    snapshots: Snapshots,
+    /// Damage is dealt with once the log is open: a quarantine has to keep both as they were.
+    records: Option<Result<Opened, Failed>>,
+    scrubs: Arc<Scrubs>,
+    waits: Waits,
+}
+
+impl StoredState {
+    /// Blocking.
+    pub(crate) fn read(
+        dir: &DataDir,
+        options: StateOptions,
+        disk: Option<Arc<DiskSpace>>,
+    ) -> Result<Self, OpenError> {
+        let snapshots = Snapshots::open(dir.root())?;
+        let scrubs = Arc::new(Scrubs::default());
+        let waits = Waits::new(disk, scrubs.stop.clone());
+        let records = options
+            .saves
+            .then(|| Disk::open(dir.root(), options.cache_bytes, &waits))
+            .transpose()?;
+        Ok(Self { options, snapshots, records, scrubs, waits })
     }
 }
 
@@ -178,13 +208,21 @@ impl StateStore {
         hook: Arc<dyn ApplyHook>,
         disk: Option<Arc<DiskSpace>>,
     ) -> Result<Self, OpenError> {
+        Self::start(dir, log, hook, StoredState::read(dir, options, disk)?)
+    }
+
+    /// Begins from what was read, which the log has to reach. Blocking.
+    pub(crate) fn start(
+        dir: &DataDir,
+        log: &LogStore,
+        hook: Arc<dyn ApplyHook>,
+        stored: StoredState,
+    ) -> Result<Self, OpenError> {
         let root = dir.root();
-        let snapshots = Snapshots::open(root)?;
-        let scrubs = Arc::new(Scrubs::default());
-        let waits = Waits::new(disk, scrubs.stop.clone());
-        let OpenedRecords { disk, state, passed_over } = match options.saves {
-            true => opening::find(dir, options.cache_bytes, &waits)?,
-            false => OpenedRecords::default(),
+        let StoredState { options, snapshots, records, scrubs, waits } = stored;
+        let OpenedRecords { disk, state, passed_over } = match records {
+            Some(first) => opening::find(dir, first, options.cache_bytes, &waits)?,
+            None => OpenedRecords::default(),
         };
         let flushed = state.as_ref().and_then(|(at, _)| at.last_applied);
         let replica =

@@ -35,14 +35,15 @@ impl From<Opened> for OpenedRecords {
     }
 }
 
-/// Opens the records on disk. Damaged ones are set aside.
+/// Takes the records as a first opening found them. Damaged ones are set aside.
 pub(crate) fn find(
     dir: &DataDir,
+    first: Result<Opened, Failed>,
     cache_bytes: u64,
     waits: &Waits,
 ) -> Result<OpenedRecords, OpenError> {
     let root = dir.root();
-    let why = match Disk::open(root, cache_bytes, waits)? {
+    let why = match first {
         Ok(opened) => return Ok(opened.into()),
         Err(why) => why,
     };
