@@ -8,6 +8,7 @@
 
 mod support;
 
+use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -22,6 +23,8 @@ use support::demo::Demo;
 const BASE: &str = "debian:bookworm-slim";
 const BALANCER: &str = "botmesh-test-haproxy";
 const PATIENCE: Duration = Duration::from_secs(90);
+/// The longest wait for an answer during a deploy.
+const GAP_MAX: Duration = Duration::from_secs(1);
 
 fn run(command: &mut Command) -> Output {
     let output = command.output().unwrap();
@@ -104,9 +107,9 @@ impl Composed {
     }
 
     /// A client of these listeners: 0 to 2 are the nodes, 3 is the load balancer.
-    fn client(&self, ports: std::ops::Range<usize>) -> Demo {
+    fn api(&self, ports: std::ops::Range<usize>) -> Api {
         let bases = self.ports[ports].iter().map(|address| format!("http://{address}")).collect();
-        Demo::new(Api::new(bases, ""))
+        Api::new(bases, "")
     }
 
     /// Builds an image of the program as it is, under that tag.
@@ -188,9 +191,13 @@ async fn says(demo: &Demo, id: &str, chat: &str, text: &str) -> String {
     unreachable!("nodes are asked in turn")
 }
 
-/// Talks in twenty chats until it is told to end; how long each message waited for its answer, in order of that.
-fn talk(demo: &Demo, ends: &Arc<AtomicBool>) -> tokio::task::JoinHandle<Vec<Duration>> {
-    let (demo, ends) = (demo.clone(), ends.clone());
+/// Talks in twenty chats until it is told to end; fails if an answer is missing, doubled or late.
+fn talk(demo: &Demo, ends: &Arc<AtomicBool>) -> tokio::task::JoinHandle<()> {
+    // The engine syncs the whole disk when it removes a container, and an image was just written.
+    rustix::fs::sync();
+    let (demo, ends, watched) = (demo.clone(), ends.clone(), ends.clone());
+    // Not the runtime's, which a failing test would wait for.
+    let stall = std::thread::spawn(move || longest_stall(&watched));
     tokio::spawn(async move {
         let mut waits = Vec::new();
         while !ends.load(Ordering::Relaxed) || waits.len() < 100 {
@@ -204,8 +211,31 @@ fn talk(demo: &Demo, ends: &Arc<AtomicBool>) -> tokio::task::JoinHandle<Vec<Dura
         let (count, longest) = (waits.len(), waits[waits.len() - 1]);
         let p99 = waits[count * 99 / 100];
         println!("{count} messages: p50 {:?}, p99 {p99:?}, longest {longest:?}", waits[count / 2]);
-        waits
+        // A message and its answer are two commits, and each may meet such a stall.
+        let stall = stall.join().unwrap();
+        println!("the machine's longest stall: {stall:?}");
+        assert!(longest < GAP_MAX + 2 * stall, "{longest:?}");
+        for chat in 0..20 {
+            let replies = demo.replies(0, &format!("c{chat}")).await;
+            let answered: Vec<_> = replies.into_iter().map(|reply| reply.in_reply_to).collect();
+            let said: Vec<_> = (chat..count).step_by(20).map(|nth| format!("t{nth}")).collect();
+            // Only the newest replies stay listed.
+            assert!(!answered.is_empty() && said.ends_with(&answered), "{answered:?}");
+        }
     })
+}
+
+/// The longest that the machine itself keeps a synced write waiting, which no program on it can make up for.
+fn longest_stall(ends: &AtomicBool) -> Duration {
+    let file = tempfile::tempfile_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let (pause, mut longest) = (Duration::from_millis(20), Duration::ZERO);
+    while !ends.load(Ordering::Relaxed) {
+        let began = Instant::now();
+        (&file).write_all(b".").and_then(|()| file.sync_data()).unwrap();
+        std::thread::sleep(pause);
+        longest = longest.max(began.elapsed() - pause);
+    }
+    longest
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -218,7 +248,7 @@ async fn l5_behind_the_load_balancer_nobody_notices_a_killed_node_or_a_deploy() 
     let _arena = Arena::enter().await;
     let mut composed = Composed::prepare("balanced");
     composed.compose(&["--profile", "balancer", "up", "--detach"]);
-    let demo = composed.client(3..4);
+    let demo = Demo::new(composed.api(3..4));
     assert_eq!(says(&demo, "m1", "ann", "order").await, "What would you like?");
     composed.ask("can-stop", "n1");
     run(Command::new("docker").args(["kill", &format!("{}_n1_1", composed.project)]));
@@ -235,8 +265,7 @@ async fn l5_behind_the_load_balancer_nobody_notices_a_killed_node_or_a_deploy() 
     }
     composed.ask("can-stop", "n1");
     ends.store(true, Ordering::Relaxed);
-    let waits = talking.await.unwrap();
-    assert!(waits[waits.len() - 1] < Duration::from_secs(5), "{:?}", waits[waits.len() - 1]);
+    talking.await.unwrap();
     assert_eq!(says(&demo, "m3", "ann", "2").await, "Where to?");
 }
 
@@ -250,7 +279,7 @@ async fn l5_containers_survive_a_kill_a_rolling_deploy_and_a_restart_of_all() {
     let _arena = Arena::enter().await;
     let mut composed = Composed::prepare("plain");
     composed.compose(&["up", "--detach"]);
-    let demo = composed.client(0..3);
+    let demo = Demo::new(composed.api(0..3));
     assert_eq!(says(&demo, "m1", "ann", "order").await, "What would you like?");
 
     composed.ask("can-stop", "n1");
@@ -263,14 +292,17 @@ async fn l5_containers_survive_a_kill_a_rolling_deploy_and_a_restart_of_all() {
     // A new image, node by node, while people talk: each message is answered once, and none waits long.
     composed.image = composed.build("two");
     let ends = Arc::new(AtomicBool::new(false));
-    let talking = talk(&demo, &ends);
+    // The port of a container that is being replaced drops packets. Without a balancer, the client has to move on.
+    let impatient = Demo::new(composed.api(0..3).impatient(Duration::from_millis(300)));
+    composed.ask("can-stop", "n2");
+    let talking = talk(&impatient, &ends);
     for node in ["n1", "n2", "n3"] {
         composed.ask("can-stop", node);
         composed.compose(&["up", "--detach", "--no-deps", node]);
     }
+    composed.ask("can-stop", "n1");
     ends.store(true, Ordering::Relaxed);
-    let waits = talking.await.unwrap();
-    assert!(waits[waits.len() - 1] < Duration::from_secs(10), "{:?}", waits[waits.len() - 1]);
+    talking.await.unwrap();
 
     // All of them go, their volumes stay.
     composed.compose(&["down"]);
