@@ -5,6 +5,7 @@
 //! needs one of them asks here. A program gets what the system gives; on the thread of a simulation
 //! (feature `test-util`) chance comes from its seed, and what blocks runs at once, in its place.
 
+use std::any::Any;
 use std::time::Duration;
 
 use rand::Rng;
@@ -42,7 +43,10 @@ pub(crate) async fn off_thread<T: Send + 'static>(
     if seeded::is_on() {
         return Ok(work());
     }
-    tokio::task::spawn_blocking(work).await
+    // All work has one type here, so tokio's machinery is compiled once.
+    let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(|| Box::new(work()));
+    let done = tokio::task::spawn_blocking(work).await?;
+    Ok(*done.downcast().expect("it is what `work` returned"))
 }
 
 /// Whether there may be other threads than this one.

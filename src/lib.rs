@@ -56,6 +56,7 @@ pub mod raft;
 pub mod remote;
 pub mod store;
 pub mod supervise;
+mod task;
 #[cfg(feature = "test-util")]
 pub mod testing;
 pub mod tls;

@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use tokio_util::task::TaskTracker;
 
 use super::Bot;
 use super::activity::Activity;
@@ -43,6 +42,7 @@ use crate::coordinator::{Coordinator, CoordinatorOptions, MemoryCoordinator, Pul
 use crate::group::MemoryHub;
 use crate::provider::Provider;
 use crate::store::{Feature, Store};
+use crate::task::Tasks;
 use crate::watch;
 
 /// Collects what a bot is made of. See [`Bot`] for a whole example.
@@ -320,7 +320,7 @@ impl BotBuilder {
             closing: tokio::sync::watch::channel(false).0,
             turns: Arc::new(Semaphore::new(TURNS_AT_ONCE_MAX)),
             pauses: Semaphore::new(PAUSES_AT_ONCE_MAX),
-            tasks: TaskTracker::new(),
+            tasks: Tasks::default(),
         };
         let runtime = Runtime {
             services: Arc::new(services),

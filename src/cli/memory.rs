@@ -16,8 +16,10 @@ const COLLECT_EVERY: Duration = Duration::from_secs(5);
 
 /// To be called before the runtime's threads exist. It does no harm if another allocator is in use.
 pub(super) fn give_back(runtime: &mut tokio::runtime::Builder) {
-    // SAFETY: it stores one integer, and ignores an option that it does not know.
-    unsafe { mi_option_set(PURGE_DELAY, 0) };
+    if std::env::var_os("MIMALLOC_PURGE_DELAY").is_none() {
+        // SAFETY: it stores one integer, and ignores an option that it does not know.
+        unsafe { mi_option_set(PURGE_DELAY, 0) };
+    }
     runtime.on_thread_park(collect);
 }
 

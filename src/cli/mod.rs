@@ -57,7 +57,7 @@ pub type Flows = fn(BotBuilder) -> BotBuilder;
 /// `flows` is called in each process that runs a node, not by `up`, `status` and the like. The bot has
 /// the webhook `demo` and the chat page besides what `flows` adds.
 pub fn main_with(flows: Flows) -> ExitCode {
-    finish(dispatch(&Cli::parse(), flows, Frame::Demo))
+    finish(dispatch(Box::new(flows), Frame::Demo))
 }
 
 /// As [`main_with`], for a bot that is all one's own: `bot` may own what it captured, and the only provider
@@ -74,7 +74,7 @@ pub fn main_with(flows: Flows) -> ExitCode {
 /// }
 /// ```
 pub fn run(bot: impl FnOnce(BotBuilder) -> BotBuilder) -> ExitCode {
-    finish(dispatch(&Cli::parse(), bot, Frame::Own))
+    finish(dispatch(Box::new(bot), Frame::Own))
 }
 
 fn finish(done: Result<(), Failure>) -> ExitCode {
@@ -88,11 +88,12 @@ fn finish(done: Result<(), Failure>) -> ExitCode {
     }
 }
 
+/// Not generic: otherwise each build of a user's bot would compile the whole command line again.
 fn dispatch(
-    cli: &Cli,
-    flows: impl FnOnce(BotBuilder) -> BotBuilder,
+    flows: Box<dyn FnOnce(BotBuilder) -> BotBuilder + '_>,
     frame: Frame,
 ) -> Result<(), Failure> {
+    let cli = Cli::parse();
     let layers = cli.layers()?;
     let mut settings = Settings::from_layers(&layers)?;
     let unset = config::find("log").is_some_and(|key| key.default == settings.log);

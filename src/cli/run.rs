@@ -27,6 +27,7 @@ use crate::provider::webchat;
 use crate::provider::webchat::Webchat;
 use crate::raft::{Node, NodeError, NodeLimits, NodeOptions, OpenError, Secret, Start, Timing};
 use crate::store::GroupStore;
+use crate::task;
 use crate::tls::{Mode, Tls};
 use crate::types::{Prefix, ReplicaId};
 use crate::{http, supervise};
@@ -128,7 +129,7 @@ async fn life(
         tracing::info!("stopping");
         // Whoever asks twice does not want to wait. But systemd tells parent and child, and the parent
         // passes it on: that is one order.
-        tokio::spawn(async move {
+        task::spawn(async move {
             let same = async {
                 loop {
                     signals.next().await
@@ -201,7 +202,7 @@ impl Keys {
         let held = encryption::read(&settings);
         let secret = secret::read(&path)?;
         let tls = encryption::of(&settings, &secret)?;
-        tokio::spawn(encryption::follow(settings, held, secret.clone(), tls.clone()));
+        task::spawn(encryption::follow(settings, held, secret.clone(), tls.clone()));
         Ok(Self { secret, tls })
     }
 }
@@ -323,11 +324,11 @@ impl Parts {
             let (bot, listener) = (waits(&stop.bot), waits(&stop.public));
             return Ok(Self {
                 node,
-                bot: tokio::spawn(async {
+                bot: task::spawn(async {
                     bot.await;
                     Ok(())
                 }),
-                public_listener: tokio::spawn(async {
+                public_listener: task::spawn(async {
                     listener.await;
                     Ok(())
                 }),
@@ -346,8 +347,8 @@ impl Parts {
         let public_listener = listen(ports.public, Tls::off(), app, doors.public, &stop.public)?;
         let asked = stop.bot.clone();
         let running = bot.clone();
-        let running = tokio::spawn(async move { running.run_until(asked.cancelled()).await });
-        tokio::spawn(async move {
+        let running = task::spawn(async move { running.run_until(asked.cancelled()).await });
+        task::spawn(async move {
             // Not `ready()`: a standby of a polled service is one that may be counted on.
             bot.started().await;
             health.bot_is_ready();
@@ -394,7 +395,7 @@ impl Parts {
     async fn stop(mut self, bot_within: Duration) {
         // While the bot ends its work, which may take longer than this process is given.
         let node = self.node.clone();
-        let prepared = tokio::spawn(async move { node.prepare_stop().await });
+        let prepared = task::spawn(async move { node.prepare_stop().await });
         self.stop.bot.cancel();
         match tokio::time::timeout(bot_within, &mut self.bot).await {
             Ok(Ok(Ok(()))) => tracing::info!("the bot has stopped; its chats are the others'"),
@@ -476,7 +477,7 @@ fn listen(
         .and_then(|()| tokio::net::TcpListener::from_std(listener))
         .map_err(|error| Failure::Other(format!("cannot use a listener: {error}")))?;
     let limits = http::listen::Limits { grace: Duration::from_secs(1), ..Default::default() };
-    Ok(tokio::spawn(http::listen::serve_with(tls, places, listener, app, limits, stop.clone())))
+    Ok(task::spawn(http::listen::serve_with(tls, places, listener, app, limits, stop.clone())))
 }
 
 async fn bot(

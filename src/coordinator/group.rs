@@ -18,6 +18,7 @@ use super::{Coordinator, JournaledTurn, driver, fenced, held_message};
 use crate::clock::{BootInstant, Clock};
 use crate::group::{ExecuteError, Group, Unavailable, read_session};
 use crate::machine::{Admission, Admit, Command, Interruptions, QueueKind, Reply};
+use crate::task;
 use crate::types::{ChatKey, Incarnation, Prefix, ReplicaId, RowKey, TicketId};
 
 /// A replica's coordinator over a group. Cheap to clone: clones are the same replica.
@@ -128,7 +129,7 @@ impl Coordinator for GroupCoordinator {
             let idle = matches!(*phase.borrow_and_update(), Phase::New | Phase::Closed);
             if idle {
                 self.shared.phase.send_replace(Phase::Opening);
-                *driver = Some(tokio::spawn(driver::run(self.shared.clone())));
+                *driver = Some(task::spawn(driver::run(self.shared.clone())));
             }
         }
         let settled = |phase: &Phase| !matches!(phase, Phase::New | Phase::Opening);

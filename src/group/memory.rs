@@ -25,6 +25,7 @@ use super::blobs::{BlobError, BlobId, Blobs, MemoryBlobs};
 use super::{Deadlines, ExecuteError, Group, Unavailable, Wakeups};
 use crate::clock::{BootInstant, Clock, SystemClock};
 use crate::machine::{Batch, BatchReply, ClientId, Command, Effect, Limits, Machine, Reply};
+use crate::task;
 use crate::types::{NodeId, Prefix};
 
 /// A group in this process. Cheap to clone: clones are the same group.
@@ -263,7 +264,7 @@ impl MemoryHub {
     fn start_keeper(&self) {
         let mut keeper = self.inner.keeper.lock();
         if keeper.as_ref().is_none_or(JoinHandle::is_finished) {
-            *keeper = Some(tokio::spawn(keep_deadlines(
+            *keeper = Some(task::spawn(keep_deadlines(
                 Arc::downgrade(&self.inner),
                 self.inner.clock.clone(),
                 self.inner.earlier.clone(),

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::operate::Operated;
 use crate::raft::{Node, Problem, Status};
+use crate::task;
 use crate::types::NodeId;
 
 const PATH: &str = "/cluster/drain";
@@ -107,7 +108,7 @@ impl Drains {
         }
         let (node, ends) = (self.node.clone(), CancellationToken::new());
         *drained = Some(ends.clone());
-        tokio::spawn(ends.run_until_cancelled_owned(async move {
+        task::spawn(ends.run_until_cancelled_owned(async move {
             loop {
                 if node.leads() {
                     node.yield_leader(YIELD_WITHIN).await;

@@ -30,6 +30,7 @@ use crate::clock::{BootInstant, Clock};
 use crate::env;
 use crate::group::Unavailable;
 use crate::machine::{BatchReply, ClientId, Command, Machine};
+use crate::task;
 use crate::types::NodeId;
 
 /// A leader that was not heard for this many heartbeats is not asked.
@@ -368,7 +369,7 @@ impl ProposalTransport for MemberTransport {
                 let member = self.0.clone();
                 // Its own task: the local apply often comes before the answer, and dropping a
                 // request half-way costs its connection.
-                let asked = tokio::spawn(async move {
+                let asked = task::spawn(async move {
                     let (lane, to) = (TrafficClass::Forward, (id, address.as_str()));
                     let (path, within) = ("/raft/forward", FORWARD_WITHIN);
                     let renewed =

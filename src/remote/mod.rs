@@ -69,6 +69,7 @@ use crate::group::{
 };
 use crate::machine::{Command, Machine, QueueKey, Reply};
 use crate::raft::Secret;
+use crate::task;
 use crate::tls::client::{Client, Options};
 use crate::tls::{Mode, Tls};
 use crate::types::{Incarnation, NodeId};
@@ -151,7 +152,7 @@ impl RemoteGroup {
     async fn open(addresses: Vec<String>, secret: Secret, tls: Tls) -> Result<Self, RemoteError> {
         let options = Options { idle_max: 0, alive: KEEPALIVE, ..Options::new(LINK_TIMEOUT) };
         let state = Arc::new(RemoteState::new(addresses, secret, Client::new(tls, options)));
-        let keeper = Arc::new(Keeper(tokio::spawn(connection::keep(state.clone()))));
+        let keeper = Arc::new(Keeper(task::spawn(connection::keep(state.clone()))));
         let group = Self { state, _keeper: keeper };
         group.wait_connected().await?;
         Ok(group)

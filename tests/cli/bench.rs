@@ -238,7 +238,14 @@ async fn l6_turns_are_measured_with_the_time_line_of_a_commit() {
     // Each of these follows from the one before it.
     let stages = ["1_batched", "2_appended", "5_acknowledged", "6_applied", "7_caller_awake"];
     assert!(stages.map(|stage| median(&format!("leader_{stage}"))).is_sorted(), "{}", made.table);
-    for figure in ["follower_2_synced", "cpu_per_commit_all", "hand_over", "loaded_rss"] {
+    for figure in [
+        "follower_2_synced",
+        "cpu_per_commit_all",
+        "cpu_per_turn_all",
+        "cpu_per_message_all",
+        "hand_over",
+        "loaded_rss",
+    ] {
         assert!(median(figure) > 0.0, "{figure}");
     }
     assert!(made.samples("message_to_reply_256_clients") > 0);

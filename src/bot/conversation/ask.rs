@@ -337,7 +337,7 @@ async fn asked<T: Send + 'static>(
         question.tries += 1;
         if let Some(attempts) = asked.attempts.filter(|attempts| question.tries >= *attempts) {
             if let Some(last) = asked.exhausted {
-                core.say(last).await?;
+                Box::pin(core.say(last)).await?;
             }
             core.exhausted();
             return Err(ConvoError::AttemptsExhausted { attempts });

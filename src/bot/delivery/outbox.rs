@@ -57,8 +57,12 @@ enum Pass {
 }
 
 async fn sending(services: Arc<Services>, room: String) {
-    let closing = services.reached(Phase::Closing);
-    tokio::pin!(closing);
+    let chat = room.parse::<ChatKey>().ok();
+    let provider = chat.as_ref().and_then(|chat| services.providers.get(&chat.channel));
+    let Some((chat, provider)) = chat.zip(provider) else {
+        services.sender.rooms.lock().remove(&room);
+        return;
+    };
     let (at_once, mut tries) = (services.sender.at_once(&room), Tries::default());
     loop {
         let mut sessions = services.sender.sessions();
@@ -66,7 +70,7 @@ async fn sending(services: Arc<Services>, room: String) {
         let pass = {
             // The semaphore is never closed.
             let _permit = at_once.acquire().await.ok();
-            pass(&services, &room, &mut tries).await
+            pass(&services, provider.as_ref(), (&room, &chat), &mut tries).await
         };
         match pass {
             Pass::Wait(wait) => {
@@ -74,7 +78,7 @@ async fn sending(services: Arc<Services>, room: String) {
                 tokio::select! {
                     biased;
                     // First: a wait of no length would come before it each time.
-                    () = &mut closing => {
+                    () = services.reached(Phase::Closing) => {
                         services.sender.rooms.lock().remove(&room);
                         return;
                     }
@@ -98,11 +102,12 @@ async fn sending(services: Arc<Services>, room: String) {
 ///
 /// An outbox that was sent to its end has no owner, and the next to commit into it becomes it. So
 /// each page asks first: what this session owns stays its own until it marked the last entry.
-async fn pass(services: &Arc<Services>, room: &str, tries: &mut Tries) -> Pass {
-    let Ok(chat) = room.parse::<ChatKey>() else { return Pass::GiveUp };
-    let Some(provider) = services.providers.get(&chat.channel).cloned() else {
-        return Pass::GiveUp;
-    };
+async fn pass(
+    services: &Arc<Services>,
+    provider: &dyn Provider,
+    (room, chat): (&str, &ChatKey),
+    tries: &mut Tries,
+) -> Pass {
     let Some(me) = services.coordinator.incarnation() else { return Pass::GiveUp };
     // Asked before anything is read: that record may be applied during a read, which then shows a sent entry as
     // unsent, or an entry of the next owner.
@@ -136,9 +141,10 @@ async fn pass(services: &Arc<Services>, room: &str, tries: &mut Tries) -> Pass {
     for entry in &page {
         tries.at(entry.number);
         let doubtful = services.sender.doubtful.lock().remove(room);
-        let sent = match doubtful && unknown(services, &chat, entry) == OnUnknown::Drop {
+        let sent = match doubtful && unknown(services, chat, entry) == OnUnknown::Drop {
             true => Sent::Yes,
-            false => send(services, provider.as_ref(), &chat, entry, me, tries).await,
+            // Boxed: it is most of this future, and many passes find nothing to send.
+            false => Box::pin(send(services, provider, chat, entry, me, tries)).await,
         };
         match sent {
             Sent::Yes => {}
@@ -357,7 +363,8 @@ async fn given_up(
     why: String,
     tries: &mut Tries,
 ) -> Sent {
-    match undelivered::keep(services, &delivery.chat, &entry.id, content, why).await {
+    // Boxed, since it is rare and would make every room's task large.
+    match Box::pin(undelivered::keep(services, &delivery.chat, &entry.id, content, why)).await {
         Ok(()) => Sent::Yes,
         // It keeps its place until it has another.
         Err(error) => {

@@ -24,6 +24,7 @@ use crate::bot::schedule::scheduler;
 use crate::coordinator::error::CoordinatorEvent;
 use crate::provider::Link;
 use crate::store::StoreError;
+use crate::task;
 use crate::types::{ChatKey, TicketId};
 use crate::watch;
 
@@ -84,7 +85,7 @@ impl Lifecycle {
         let runtime = &self.runtime;
         // Subscribed before the session opens, so that nothing it is told falls in between.
         let events = runtime.coordinator.events();
-        *self.listener.lock() = Some(tokio::spawn(listening(runtime.clone(), events)));
+        *self.listener.lock() = Some(task::spawn(listening(runtime.clone(), events)));
         // With durability every message has a ticket in the log, and nothing stays held.
         runtime.coordinator.keep_turns(runtime.sticky.filter(|_| !runtime.durable));
         runtime.coordinator.open().await?;

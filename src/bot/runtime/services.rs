@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-use tokio_util::task::TaskTracker;
 
 use super::drain::Drain;
 use super::live_chats::LiveChats;
@@ -25,6 +24,7 @@ use crate::coordinator::{Coordinator, Lead, Pulse, Sticky, Ticket};
 use crate::provider::{FileError, Provider, SendError};
 use crate::store::Store;
 use crate::store::{CommitError, RekeyError, Taken};
+use crate::task::Tasks;
 use crate::types::ChatKey;
 use crate::types::Message;
 use crate::watch;
@@ -100,7 +100,7 @@ pub(crate) struct Services {
     /// One permit for a turn that pauses before its message is tried again: it has none of `turns` meanwhile.
     pub(crate) pauses: Semaphore,
     /// Every task of this bot, so that a stop can await them.
-    pub(crate) tasks: TaskTracker,
+    pub(crate) tasks: Tasks,
     /// What is asked and kept of people.
     pub(crate) people: Switches,
     /// The flows that can be entered, with their versions.

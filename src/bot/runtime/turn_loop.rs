@@ -13,6 +13,7 @@ use crate::bot::turn::scope::{Cause, Scope};
 use crate::bot::turn::state::TurnRun;
 use crate::coordinator::{Interruptions, JournaledTurn, Ticket, Turn};
 use crate::store::JournalRecord;
+use crate::task;
 use crate::types::{Message, hidden};
 
 /// Handles journaled messages as their turns are granted, until the bot closes.
@@ -120,7 +121,7 @@ pub(crate) fn handle(runtime: Arc<Runtime>, journaled: JournaledTurn, known: Int
         ),
     }
     // Not one of the bot's tasks: a stop does not wait for what has not begun.
-    tokio::spawn(async move {
+    task::spawn(async move {
         let begun = tokio::select! {
             biased;
             _ = turn.lost() => return,

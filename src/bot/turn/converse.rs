@@ -76,7 +76,7 @@ impl TurnRun {
         let id = format!("{}/{id}/cancel", self.scope.chat());
         // Who hears that it is over is not asked on.
         self.scope.hold();
-        Some(match self.scope.send(id.clone(), reply.into()).await {
+        Some(match Box::pin(self.scope.send(id.clone(), reply.into())).await {
             Ok(()) => End::Over,
             Err(source) => End::Failed(RuntimeError::Send { chat: self.chat(), id, source }),
         })

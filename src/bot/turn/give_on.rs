@@ -87,7 +87,7 @@ impl TurnRun {
         // Who was kept waiting is told, and does not hear an answer to something else.
         let (name, reason) = lost;
         let lost = Interrupted { name, reason, step: None, state: None, initial: None };
-        let end = self.notify(lost, ctx).await;
+        let end = Box::pin(self.notify(lost, ctx)).await;
         self.finish(end, held).await;
         None
     }

@@ -14,6 +14,8 @@
 //! 3. A message that had no effect is not acknowledged: it returns to its place and is tried again,
 //!    until it becomes a dead letter (guarantee C9).
 //!
+//! Each message allocates and copies this future, so the branches that few messages take are boxed.
+//!
 //! | file | job |
 //! |---|---|
 //! | `scope` | the message, the right to act, and what was said so far |
@@ -56,16 +58,16 @@ use state::{End, Fresh, OpenConversation, TurnRun};
 impl TurnRun {
     pub(crate) async fn run(&self, held: &mut Held) {
         if let Cause::Timer(wait) = self.scope.cause() {
-            return self.timer(held, wait).await;
+            return Box::pin(self.timer(held, wait)).await;
         }
         if self.scope.message().kind == record::KIND_POST {
-            return self.post(held).await;
+            return Box::pin(self.post(held)).await;
         }
         if self.scope.message().kind == record::KIND_ENTER {
-            return self.entered_from_outside(held).await;
+            return Box::pin(self.entered_from_outside(held)).await;
         }
         if self.scope.message().kind == record::KIND_FORGET {
-            return self.forget(held).await;
+            return Box::pin(self.forget(held)).await;
         }
         let found = match self.look(held).await {
             Ok(found) => found,
@@ -98,7 +100,7 @@ impl TurnRun {
     async fn hear(&self, found: OpenConversation, ctx: &mut Ctx, held: &mut Held) -> End {
         match self.with_person().await {
             Ok(None) => {}
-            Ok(Some(routed)) => return self.to_person(found, routed, ctx, held).await,
+            Ok(Some(routed)) => return Box::pin(self.to_person(found, routed, ctx, held)).await,
             Err(end) => {
                 if let OpenConversation::Memory(live) = found {
                     self.put(held, live);
@@ -108,7 +110,7 @@ impl TurnRun {
         }
         let talks = matches!(found, OpenConversation::Memory(_) | OpenConversation::Stored(_));
         match self.runtime.routes.find_anywhere(&ctx.heard()).filter(|_| talks) {
-            Some(routed) => self.aside(found, routed, ctx, held).await,
+            Some(routed) => Box::pin(self.aside(found, routed, ctx, held)).await,
             None => self.handle(found, ctx).await,
         }
     }
@@ -211,8 +213,8 @@ impl TurnRun {
         match found {
             OpenConversation::Nothing => self.route(ctx).await,
             OpenConversation::Memory(live) => self.answered(live, ctx).await,
-            OpenConversation::Stored(checkpoint) => self.resume(*checkpoint, ctx).await,
-            OpenConversation::Garbage(why) => self.garbage(why, ctx).await,
+            OpenConversation::Stored(checkpoint) => Box::pin(self.resume(*checkpoint, ctx)).await,
+            OpenConversation::Garbage(why) => Box::pin(self.garbage(why, ctx)).await,
         }
     }
 

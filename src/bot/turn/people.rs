@@ -77,7 +77,7 @@ impl TurnRun {
         };
         tracing::debug!(chat = %self.scope.chat(), ?judged, "a message is not handled");
         if let Some(told) = told {
-            self.say_as("access", told.clone()).await.map_err(End::Failed)?;
+            Box::pin(self.say_as("access", told.clone())).await.map_err(End::Failed)?;
         }
         Ok(false)
     }

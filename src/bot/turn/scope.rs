@@ -7,6 +7,8 @@
 //! write that says how far it is: who hears a question has its answer taken for that question, also
 //! where the replica dies right after asking.
 
+mod reply;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +20,6 @@ use parking_lot::Mutex;
 
 use crate::bot::conversation::lent_turn::LentTurn;
 use crate::bot::delivery::record::OWN_KINDS;
-use crate::bot::delivery::{files, gate, send};
 use crate::bot::error::{BoxError, ReplyError, RuntimeError};
 use crate::bot::events::Event;
 use crate::bot::handle::BotHandle;
@@ -26,14 +27,14 @@ use crate::bot::people::history::{PastMessage, Speaker};
 use crate::bot::runtime::services::{Phase, Services};
 use crate::bot::user_state::Rows;
 use crate::clock::BootInstant;
-use crate::content::{Content, File, Platform, fit};
+use crate::content::{Content, File};
 use crate::coordinator::Turn;
 use crate::coordinator::error::LostReason;
-use crate::provider::{ContentBody, FileError, Gesture, Provider, SendError, room};
+use crate::provider::{FileError, Gesture, Provider, SendError, room};
 use crate::store::{
     Authority, CommitError, Consistency, Expect, Op, Outgoing, Row, RowKey, StoreError,
 };
-use crate::types::{ChatKey, Fence, Message, Revision, TicketId, VALUE_BYTES_MAX, hidden};
+use crate::types::{ChatKey, Fence, Message, Revision, TicketId, hidden};
 
 /// Steps one turn goes through; more are a circle that never waits.
 pub(crate) const STEPS_MAX: u32 = 10_000;
@@ -324,7 +325,7 @@ impl Scope {
             self.list(send.clone()).await?;
         }
         match send.deliver {
-            true => self.send_now(provider, send).await,
+            true => Box::pin(self.send_now(provider, send)).await,
             false => Ok(()),
         }
     }
@@ -400,116 +401,6 @@ impl Scope {
         if let Err(error) = made {
             // It is worth no second try, and no message of the user's.
             tracing::debug!(chat = %self.chat(), ?gesture, %error, "a gesture is not shown");
-        }
-        Ok(())
-    }
-
-    /// Says something under a stable id, in as many parts as its platform wants.
-    pub(crate) async fn send(&self, id: String, content: Content) -> Result<(), ReplyError> {
-        self.check().map_err(|reason| self.lost_reply(reason))?;
-        let bytes = content.text.len();
-        // What is more than text has it twice, for programs that read text alone.
-        let max = if content.is_plain() { VALUE_BYTES_MAX } else { VALUE_BYTES_MAX / 2 };
-        if bytes > max {
-            return Err(ReplyError::TooLarge { bytes, max });
-        }
-        let channel = &self.chat().channel;
-        let Some((provider, platform)) = self.services.provider(channel) else {
-            return Err(ReplyError::NoProvider { channel: channel.clone() });
-        };
-        let answered_by = send::ask_under(platform, &content, &self.message);
-        if platform.takes_as_it_is(&content) && answered_by.is_none() {
-            self.remember(Speaker::Bot, &content.text);
-            return self.send_part((provider, platform), id, content).await;
-        }
-        self.remember(Speaker::Bot, &content.to_text());
-        let content = files::read(content).await?;
-        let mut parts = fit(&content, platform)?;
-        if let (Some(asked), Some(last)) = (answered_by, parts.last_mut()) {
-            last.awaits_reply = true;
-            last.quote = last.quote.take().or(asked);
-        }
-        for (n, mut part) in parts.into_iter().enumerate() {
-            files::keep(&*self.services.store, &mut part).await?;
-            // The first has the id that the whole has where it is one part.
-            let id = if n == 0 { id.clone() } else { format!("{id}.{n}") };
-            self.send_part((provider, platform), id, part).await?;
-        }
-        Ok(())
-    }
-
-    async fn send_part(
-        &self,
-        (provider, platform): (&Arc<dyn Provider>, &Platform),
-        id: String,
-        content: Content,
-    ) -> Result<(), ReplyError> {
-        let participant = self.chat().participant.clone();
-        let body = ContentBody::new(content, participant, platform).encode();
-        if body.len() > VALUE_BYTES_MAX {
-            return Err(ReplyError::TooLarge { bytes: body.len(), max: VALUE_BYTES_MAX });
-        }
-        let capabilities = provider.capabilities();
-        let send = {
-            let mut said = self.said.lock();
-            said.count += 1;
-            Outgoing {
-                id,
-                in_reply_to: self.message.id.clone(),
-                body,
-                turn_seq: said.count,
-                deliver: capabilities.sends,
-                keep: capabilities.listed,
-            }
-        };
-        if self.holding.load(Ordering::Acquire) {
-            self.said.lock().pending.push_back(send);
-            return Ok(());
-        }
-        if capabilities.listed > 0 {
-            self.list(send.clone()).await?;
-        }
-        if capabilities.sends {
-            self.send_now(provider.as_ref(), &send).await?;
-        }
-        Ok(())
-    }
-
-    /// Without durability a listed reply still goes into the store: there it is delivered.
-    async fn list(&self, send: Outgoing) -> Result<(), ReplyError> {
-        let op = Op::Send { chat: room(self.chat()), send: Outgoing { deliver: false, ..send } };
-        match self.services.store.commit(self.authority(), vec![op]).await {
-            Ok(_) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    /// Sends at once, waiting out rate limits and transport faults while the turn lasts.
-    async fn send_now(&self, provider: &dyn Provider, reply: &Outgoing) -> Result<(), ReplyError> {
-        for attempt in 0.. {
-            while let Err(shut) = gate::pass(&self.services, provider, self.chat()).await {
-                self.check().map_err(|reason| self.lost_reply(reason))?;
-                shut.or_refused()?;
-                self.services.clock.sleep_until(self.services.clock.now() + shut.wait).await;
-            }
-            self.check().map_err(|reason| self.lost_reply(reason))?;
-            // Until when the turn is held now: a wait before this attempt may have been longer than
-            // that was at the first.
-            let until = self.turn.valid_until();
-            let (delivery, content) = send::delivery(self.chat(), reply, self.fence(), until);
-            let (said, me) = ((&delivery, &content), self.turn.incarnation());
-            let error = match send::hand_over(&self.services, provider, said, me).await {
-                Ok(_) => return Ok(()),
-                Err(error) => error,
-            };
-            let wait = match &error {
-                SendError::RateLimited { retry_after } => *retry_after,
-                SendError::Transport { .. } if attempt < send::DIRECT_TRIES_MAX => {
-                    send::back_off(attempt)
-                }
-                _ => return Err(error.into()),
-            };
-            self.services.clock.sleep_until(self.services.clock.now() + wait).await;
         }
         Ok(())
     }

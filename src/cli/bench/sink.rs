@@ -18,6 +18,7 @@ use tokio::task::JoinHandle;
 use super::ledger::{Came, Ledger};
 use super::net::Network;
 use crate::cli::failure::Failure;
+use crate::task;
 
 /// How long a poll waits for something to come.
 const POLL: Duration = Duration::from_secs(1);
@@ -99,7 +100,7 @@ impl Sink {
             .with_state(shared.clone());
         let limits = crate::http::listen::Limits::default();
         let stop = tokio_util::sync::CancellationToken::new();
-        let serving = tokio::spawn(async move {
+        let serving = task::spawn(async move {
             // Ends with the measurement.
             let _ = crate::http::listen::serve(listener, app, limits, stop).await;
         });

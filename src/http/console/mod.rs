@@ -33,6 +33,7 @@ use crate::bot::{Bot, Event};
 use crate::group::look;
 use crate::provider::webhook::form_pairs;
 use crate::raft::{Node, Secret};
+use crate::task;
 
 const PAGE: &str = include_str!("page.html");
 /// Where it is.
@@ -88,7 +89,7 @@ impl Console {
     /// Remembers what happens to a bot, until that ends.
     pub fn follow(&self, bot: &Bot) {
         let (mut events, happened) = (bot.events(), self.happened.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             let mut number = 0;
             while let Some(event) = events.next().await {
                 let Some((what, chat)) = in_words(&event) else { continue };

@@ -32,7 +32,6 @@ use axum::response::{IntoResponse, Response};
 use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::admin::api;
 use super::admin::status::{Readiness, Status};
@@ -49,6 +48,7 @@ use super::transport::routes;
 use crate::clock::{BootInstant, Clock};
 use crate::group::{Blobs, Group, Unavailable, Wakeups};
 use crate::machine::{Command, LEVEL_LOWEST, Machine};
+use crate::task::Tasks;
 use crate::types::{NodeId, ProcessToken, check_name};
 use crate::{supervise, watch};
 use options::NodeOptions;
@@ -89,7 +89,7 @@ impl Node {
             blobs: BlobFiles::new(&options.dir),
             phase: watch::channel(Phase::Seeking("starting".to_owned())).0,
             stop: CancellationToken::new(),
-            tasks: TaskTracker::new(),
+            tasks: Tasks::default(),
             options,
         });
         inner.begin(dir).await?;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 use super::options::NodeOptions;
@@ -19,6 +18,7 @@ use crate::raft::storage::files::OpenError;
 use crate::raft::storage::state::Memory;
 use crate::raft::transport::peers::Clients;
 use crate::supervise::Link;
+use crate::task::Tasks;
 use crate::types::ProcessToken;
 use crate::{env, watch};
 
@@ -59,7 +59,7 @@ pub(crate) struct NodeState {
     pub(crate) blobs: BlobFiles,
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) stop: CancellationToken,
-    pub(crate) tasks: TaskTracker,
+    pub(crate) tasks: Tasks,
 }
 
 /// Runs what blocks off the runtime.

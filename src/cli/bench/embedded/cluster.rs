@@ -23,6 +23,7 @@ use crate::http::{descriptors, listen};
 use crate::raft::storage::state::StateOptions;
 use crate::raft::{Node, NodeOptions, Secret, Start, Status};
 use crate::remote::RemoteGroup;
+use crate::task;
 use crate::tls::{Mode, Tls};
 use crate::types::{Prefix, ProcessToken};
 
@@ -107,7 +108,7 @@ impl Cluster {
         let app = node.router::<()>().layer(from_fn_with_state(requests.clone(), count_request));
         let (slots, limits) = (descriptors::Doors::new().cluster, listen::Limits::default());
         let never = CancellationToken::new();
-        tokio::spawn(listen::serve_with(tls.clone(), slots, listener, app, limits, never));
+        task::spawn(listen::serve_with(tls.clone(), slots, listener, app, limits, never));
         node.joined(PATIENCE).await?;
         let (program, others) = (program.to_owned(), Vec::new());
         let mut cluster = Self { program, address, tls, secret, node, requests, others, root };

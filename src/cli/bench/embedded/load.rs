@@ -14,12 +14,13 @@ use crate::cli::bench::report::Checks;
 use crate::clock::{Clock, SystemClock};
 use crate::coordinator::Coordinator;
 use crate::machine::Command;
+use crate::task;
 use crate::types::ChatKey;
 
 /// No turn of a bench waits longer; one that does is lost.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Left out at the beginning of a loaded measurement.
-const WARM_UP: Duration = Duration::from_secs(1);
+pub(super) const WARM_UP: Duration = Duration::from_secs(1);
 
 /// Latencies at one client, in ms.
 pub(crate) struct One {
@@ -223,7 +224,7 @@ pub(crate) async fn many(
     let meter = Arc::new(Meter::new(length));
     let workers = (0..in_flight).map(|number| {
         let worker = work(coordinator.clone(), chats.clone(), meter.clone(), number);
-        async { tokio::spawn(worker).await? }
+        async { task::spawn(worker).await? }
     });
     try_join_all(workers).await?;
     coordinator.close().await?;
@@ -301,7 +302,7 @@ pub(crate) async fn over_http(
             Ok::<(), Fault>(())
         }
     });
-    try_join_all(workers.map(|worker| async { tokio::spawn(worker).await? })).await?;
+    try_join_all(workers.map(|worker| async { task::spawn(worker).await? })).await?;
     cluster.api().await?.call("DELETE", &format!("sessions/{session}"), "").await?;
     let meter = Arc::into_inner(meter).ok_or("a worker is still there")?;
     Ok(meter.finish(&chats))

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 
 use super::Fault;
 use super::cluster::Cluster;
+use super::cpu::CpuTime;
 use super::load::{Many, Meter};
 use crate::bot::{Bot, BotBuilder, Convo, Coordination, Durability, Flow, FlowId, Next, Route};
 use crate::cli::bench::report::Checks;
@@ -21,6 +22,7 @@ use crate::provider::{
 };
 use crate::steps;
 use crate::store::GroupStore;
+use crate::task;
 use crate::types::{ChatKey, Message, Prefix};
 
 /// A reply that does not come within this is lost.
@@ -111,6 +113,8 @@ pub(crate) struct Messages {
     pub(crate) entries: f64,
     /// Many at a time.
     pub(crate) many: Many,
+    /// What those took.
+    pub(super) cpu: CpuTime,
 }
 
 /// Runs a bot on the node of this process and talks to it.
@@ -149,15 +153,16 @@ pub(crate) async fn through_bot(
             .map(|chat| User::new(vec![bot.link()], &ears, format!("chat-{chat}")))
             .collect();
         let talking = talk(users, meter.clone());
-        async { tokio::spawn(talking).await? }
+        async { task::spawn(talking).await? }
     });
-    let took: Vec<Vec<f64>> = try_join_all(workers).await?;
+    let (took, cpu) =
+        tokio::try_join!(try_join_all(workers), CpuTime::under_load(cluster, length))?;
     bot.stop().await?;
     let meter = Arc::into_inner(meter).ok_or("a worker is still there")?;
     // An answer of another message, or none, has ended the run with an error.
     let checks = Checks::default();
     let many = Many { per_second: meter.per_second(), grants: took.concat(), checks };
-    Ok(Messages { one, entries, many })
+    Ok(Messages { one, entries, many, cpu })
 }
 
 async fn talk(mut users: Vec<User>, meter: Arc<Meter>) -> Result<Vec<f64>, Fault> {

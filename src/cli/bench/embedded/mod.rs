@@ -5,6 +5,7 @@
 
 mod api;
 mod cluster;
+mod cpu;
 mod limits;
 mod load;
 mod messages;

@@ -9,12 +9,12 @@
 //! Messages go a longer way: a bot on the node of this process journals each, takes it through a step of a
 //! persistent flow and sends the reply.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
 use super::cluster::{Cluster, Who};
-use super::{Fault, limits, load, messages, process, timeline};
+use super::cpu::CpuTime;
+use super::{Fault, limits, load, messages, timeline};
 use crate::cli::bench::args::TurnsArgs;
 use crate::cli::bench::report::Report;
 use crate::tls::Mode;
@@ -90,14 +90,10 @@ impl Run {
         let Self { cluster, report, single, .. } = self;
         timeline::run(cluster, *single, report).await?;
         cluster.lead(Who::Here).await?;
-        let before = processor_us(cluster)?;
+        let before = CpuTime::now(cluster)?;
         let one = load::one_client(cluster, *single).await?;
         // Each round is a bare commit and the two of a turn.
-        let commits = 3.0 * *single as f64;
-        for (part, time) in processor_us(cluster)? {
-            let each = (time - before[&part]) / commits;
-            report.add(format!("cpu_per_commit_{part}"), "µs", vec![each]);
-        }
+        before.elapsed(cluster)?.report("commit", 3.0 * *single as f64, report);
         report.add("bare_commit_1_client", "ms", one.commits);
         report.add("ticket_to_grant_1_client", "ms", one.grants);
         report.add("whole_turn_1_client", "ms", one.turns);
@@ -108,7 +104,9 @@ impl Run {
     async fn many_clients(&mut self) -> Result<(), Fault> {
         let Self { cluster, report, length, .. } = self;
         cluster.lead(Who::Here).await?;
-        let leader = load::many(cluster.coordinator().await?, CHATS, IN_FLIGHT, *length).await?;
+        let turns = load::many(cluster.coordinator().await?, CHATS, IN_FLIGHT, *length);
+        let (leader, cpu) = tokio::try_join!(turns, CpuTime::under_load(cluster, *length))?;
+        cpu.report("turn", leader.per_second.iter().sum(), report);
         report.add("turns_through_leader", "1/s", leader.per_second);
         report.add("ticket_to_grant_256_clients", "ms", leader.grants);
         report.checked(leader.checks);
@@ -143,6 +141,7 @@ impl Run {
         let messages = messages::through_bot(cluster, MESSAGE_CHATS, IN_FLIGHT, *length).await?;
         report.add("message_to_reply_1_client", "ms", messages.one);
         report.add("entries_per_message_1_client", "1", vec![messages.entries]);
+        messages.cpu.report("message", messages.many.per_second.iter().sum(), report);
         report.add("messages_through_leader", "1/s", messages.many.per_second);
         report.add("message_to_reply_256_clients", "ms", messages.many.grants);
         report.checked(messages.many.checks);
@@ -151,17 +150,4 @@ impl Run {
         }
         Ok(())
     }
-}
-
-/// Processor time so far by part, while this process leads.
-fn processor_us(cluster: &Cluster) -> Result<BTreeMap<String, f64>, Fault> {
-    let followers = cluster.pids().map(|pid| ("followers", pid));
-    let mut times = BTreeMap::new();
-    for (role, pid) in followers.chain([("leader", std::process::id())]) {
-        for (part, time) in process::parts_us(pid)? {
-            *times.entry(format!("{role}_{part}")).or_default() += time;
-            *times.entry("all".to_owned()).or_default() += time;
-        }
-    }
-    Ok(times)
 }
