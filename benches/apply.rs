@@ -21,7 +21,7 @@ use botmesh::machine::{
 };
 use botmesh::types::{Incarnation, Prefix};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 type Fault = Box<dyn std::error::Error>;
 

@@ -8,7 +8,7 @@
 use std::any::Any;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use uuid::Uuid;
 
 /// A random UUID.

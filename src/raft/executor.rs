@@ -73,7 +73,7 @@ mod seeded {
         }
 
         fn thread_rng() -> Self::ThreadLocalRng {
-            // openraft's own type is the only one of its version of `rand` that is at hand here.
+            // openraft's own type, which fits whatever version of `rand` it asks for.
             let drawn = async { DeterministicRng::<TokioRuntime>::thread_rng() };
             let drawn = DeterministicRng::<TokioRuntime>::scope(env::seed(), drawn);
             drawn.now_or_never().expect("it waits for nothing")

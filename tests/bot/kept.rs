@@ -10,7 +10,7 @@ use botmesh::bot::{
 };
 use botmesh::steps;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::Semaphore;
 
 use super::support::{Bots, Replica, next_event, next_outcome, stored, until};

@@ -3,7 +3,7 @@
 use botmesh::bot::{Event, HandoverOutcome};
 use botmesh::cli::demo;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::support::{Bots, next_event};
 

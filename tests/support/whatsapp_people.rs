@@ -4,7 +4,6 @@
 use std::collections::HashMap;
 
 use hmac::{Hmac, Mac};
-use rand_10 as rand;
 use sha2::Sha256;
 use whatsapp_rust::async_trait;
 use whatsapp_rust::buffa::{Message as _, MessageField};

@@ -18,7 +18,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::cli::failure::Failure;
 use crate::config::HostPort;

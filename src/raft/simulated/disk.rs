@@ -68,7 +68,7 @@ impl Disk {
         let mut inner = self.inner.lock();
         let unsynced = std::mem::take(&mut inner.unsynced);
         let all = unsynced.len();
-        let kept = seeded::draw(|chance| rand::Rng::random_range(chance, 0..=all)).unwrap_or(0);
+        let kept = seeded::draw(|chance| rand::RngExt::random_range(chance, 0..=all)).unwrap_or(0);
         for change in unsynced.into_iter().take(kept) {
             inner.synced.take(change);
         }
@@ -102,10 +102,10 @@ impl Disk {
     pub(crate) fn sync_takes(&self) -> Duration {
         let slow = self.inner.lock().slow;
         // Mostly fast, now and then a hiccup.
-        let ms = seeded::draw(|chance| match rand::Rng::random_range(chance, 0..100) {
+        let ms = seeded::draw(|chance| match rand::RngExt::random_range(chance, 0..100) {
             0..70 => 1,
             70..95 => 2,
-            _ => rand::Rng::random_range(chance, 3..15),
+            _ => rand::RngExt::random_range(chance, 3..15),
         });
         Duration::from_millis(ms.unwrap_or(1)) + slow
     }

@@ -13,7 +13,7 @@ use axum::body::Bytes;
 use axum::http;
 use axum::http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
 

@@ -25,7 +25,7 @@ pub(super) fn channel(providers: &Providers, id: &str) -> ScriptedProvider {
 
 /// A number below `below`, from the seed.
 pub(super) fn random(below: u64) -> u64 {
-    seeded::draw(|chance| rand::Rng::random_range(chance, 0..below.max(1))).unwrap_or_default()
+    seeded::draw(|chance| rand::RngExt::random_range(chance, 0..below.max(1))).unwrap_or_default()
 }
 
 /// One life of a replica: its node, and what a bot on it needs.

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::storage::RaftLogStorageExt;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{LogStore, test_log_id};
 use crate::raft::storage::data_dir::{DataDir, Identity};
@@ -110,7 +110,7 @@ async fn child_writes_until_it_is_killed() {
         out.flush().unwrap();
     };
     let mut log = open(Path::new(&root)).unwrap();
-    let mut random = StdRng::from_os_rng();
+    let mut random = StdRng::from_rng(&mut rand::rng());
     let mut last = log.get_log_state().await.unwrap().last_log_id.map_or(0, |last| last.index);
     let mut term = log.read_vote().await.unwrap().map_or(0, |vote| vote.leader_id.term) + 1;
     log.save_vote(&Vote::new(term, 1)).await.unwrap();
