@@ -11,7 +11,7 @@ use super::facts::PrefixId;
 use super::levels::LEVEL_INTERRUPTIONS;
 use super::reply::{BatchReply, Effect, EndReason, Limit, Reply};
 use super::state::Machine;
-use super::tables::{Lane, PrefixRecord};
+use super::tables::{Lane, PrefixRecord, TicketKey};
 use crate::types::{Fence, NodeId, Prefix, TicketId};
 
 impl Machine {
@@ -22,9 +22,11 @@ impl Machine {
         if let Err(refused) = self.admit_batch(batch) {
             return refused;
         }
+        self.prefetch(&batch.commands);
         self.sweep(effects);
         self.go_on_ending(batch.commands.len(), effects);
         let renewed_before = self.tables.meta.mark_ms;
+        effects.reserve(batch.commands.len());
         let replies: Arc<Vec<Reply>> =
             Arc::new(batch.commands.iter().map(|command| self.run(command, effects)).collect());
         if self.tables.meta.mark_ms != renewed_before {
@@ -177,10 +179,10 @@ impl Machine {
     }
 
     /// A ticket no queue of the prefix ever had.
-    pub(crate) fn next_ticket(&mut self, prefix: &Prefix) -> TicketId {
+    pub(crate) fn next_ticket(&mut self, prefix: &Prefix) -> TicketKey {
         let record = self.tables.prefixes.get_mut(prefix).expect("interned before it is used");
         record.tickets += 1;
-        TicketId(record.tickets)
+        TicketKey { prefix: record.id, ticket: TicketId(record.tickets) }
     }
 
     /// The number of a prefix that has been used before.
@@ -199,10 +201,10 @@ impl Machine {
 
     /// The number of a prefix, which gets one where it is new.
     pub(crate) fn intern(&mut self, prefix: &Prefix) -> Result<PrefixId, Limit> {
-        self.check_prefix(prefix)?;
         if let Some(id) = self.prefix_id(prefix) {
             return Ok(id);
         }
+        self.check_prefix(prefix)?;
         let id = PrefixId(u32::try_from(self.tables.prefixes.len()).map_err(|_| Limit::Prefixes)?);
         self.tables.prefixes.insert(prefix.clone(), PrefixRecord { id, tickets: 0 });
         Ok(id)

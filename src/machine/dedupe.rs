@@ -9,11 +9,11 @@
 //! the chat has had lately. One that was remembered without a chat is this message where the body is
 //! the same, for the body names the chat.
 
-use super::command::{Admit, RowKey, Table};
+use super::command::Admit;
 use super::digest;
 use super::digest::Digest;
 use super::encoding::{decode, encode};
-use super::facts::{KEYS_ROW, SeenMessage};
+use super::facts::{SeenMessage, keys_row};
 use super::levels::LEVEL_CHAT_IDS;
 use super::limits::SWEEP_MAX;
 use super::reply::Effect;
@@ -29,7 +29,7 @@ pub(crate) struct Marks {
     pub(crate) own: Digest,
     /// Those of the other keys its chat has had.
     others: Vec<Digest>,
-    /// The one without a chat.
+    /// The one without a chat, where such may be remembered.
     without_chat: Option<Digest>,
     /// Hash of the body.
     pub(crate) body: u64,
@@ -46,9 +46,9 @@ impl Machine {
     pub(crate) fn marks_of(&self, prefix: &Prefix, message: &Admit) -> Marks {
         let parts = [prefix.as_str(), &message.channel, &message.id].map(str::as_bytes);
         let body = digest::short(&message.body);
-        let without_chat = digest::of_parts(&parts);
+        let without_chat = || digest::of_parts(&parts);
         if self.level() < LEVEL_CHAT_IDS {
-            return Marks { own: without_chat, others: Vec::new(), without_chat: None, body };
+            return Marks { own: without_chat(), others: Vec::new(), without_chat: None, body };
         }
         let [prefix_part, channel, id] = parts;
         let of = |chat: &str| digest::of_parts(&[prefix_part, channel, id, chat.as_bytes()]);
@@ -56,9 +56,15 @@ impl Machine {
         Marks {
             own: of(&message.chat),
             others: others.iter().map(|chat| of(chat)).collect(),
-            without_chat: Some(without_chat),
+            without_chat: self.may_know_ids_without_chats().then(without_chat),
             body,
         }
+    }
+
+    /// It spares a lookup that would find nothing, so nodes need not agree on it.
+    fn may_know_ids_without_chats(&self) -> bool {
+        let from = self.progress.ids_with_chats_from;
+        self.index.seen.first().is_some_and(|(oldest, _)| from.is_none_or(|from| oldest < from))
     }
 
     /// Whether a message was seen, and then whether its body was the same, as far as one can tell.
@@ -91,6 +97,9 @@ impl Machine {
     pub(crate) fn remember(&mut self, marks: &Marks) {
         self.tables.meta.seen += 1;
         let order = self.tables.meta.seen;
+        if self.level() >= LEVEL_CHAT_IDS {
+            self.progress.ids_with_chats_from.get_or_insert(order);
+        }
         let seen = SeenMessage { body: marks.body, seen_ms: self.tables.meta.now_ms, order };
         if let Some(old) = self.tables.seen.set_with_body(&marks.own, &seen, &[]) {
             self.index.seen.remove(old.order);
@@ -174,6 +183,9 @@ impl Machine {
 
     /// The other keys a chat has had, by itself or with its room.
     fn other_keys(&self, prefix: &Prefix, chat: &str) -> Vec<String> {
+        if self.index.keys_rows == 0 {
+            return Vec::new();
+        }
         let rooms = chat.rmatch_indices(':').map(|(at, _)| at);
         // A channel as such has one key.
         let rooms = rooms.filter(|at| chat[..*at].contains(':'));
@@ -185,8 +197,4 @@ impl Machine {
         }
         others
     }
-}
-
-fn keys_row(prefix: &Prefix, chat: &str) -> RowKey {
-    RowKey { table: Table::Kv, prefix: prefix.clone(), key: [KEYS_ROW, chat].concat() }
 }

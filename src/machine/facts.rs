@@ -14,7 +14,15 @@ use super::records::{LoadError, OutboxEntry, Row};
 use crate::types::{Incarnation, Prefix, Revision};
 
 /// The rows that say which other keys a chat has had. Applies read them.
-pub(crate) const KEYS_ROW: &str = "botmesh.moved:";
+const KEYS_ROW: &str = "botmesh.moved:";
+
+pub(crate) fn keys_row(prefix: &Prefix, chat: &str) -> RowKey {
+    RowKey { table: Table::Kv, prefix: prefix.clone(), key: [KEYS_ROW, chat].concat() }
+}
+
+pub(crate) fn is_keys_row(key: &RowKey) -> bool {
+    key.table == Table::Kv && key.key.starts_with(KEYS_ROW)
+}
 
 /// A value up to this length is not worth a read from disk.
 const INLINE_BYTES_MAX: usize = 16;

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use super::arrivals::Arrivals;
 use super::command::{IdempotencyKey, QueueKey, QueueKind, SessionKind};
 use super::digest::Digest;
-use super::facts::{ChatName, Outbox, PrefixId};
+use super::facts::{ChatName, Outbox, PrefixId, keys_row};
+use super::idle::IdleQueues;
 use super::paged::PackedKey;
 use super::records::LoadError;
 use super::table::Hashed;
@@ -55,7 +56,7 @@ pub(crate) struct Index {
     /// Outboxes with unsent entries and without an owner.
     pub(crate) orphan_outboxes: BTreeSet<Arc<ChatName>>,
     /// Idle queues by when they became so: the least recently used first.
-    pub(crate) idle: BTreeMap<u64, Arc<QueueKey>>,
+    pub(crate) idle: IdleQueues,
     /// Leads with tickets.
     pub(crate) leads: BTreeSet<Arc<QueueKey>>,
     /// Turns granted, and tickets in queues of turns, the granted included.
@@ -63,6 +64,8 @@ pub(crate) struct Index {
     pub(crate) turn_tickets: u64,
     /// The packed keys of rows that end, by when.
     pub(crate) row_ends: BTreeSet<(u64, Box<[u8]>)>,
+    /// How many rows say which other keys a chat has had. Most groups have none, and no admission looks for them.
+    pub(crate) keys_rows: u64,
     /// Message ids, oldest first.
     pub(crate) seen: Arrivals,
     /// Ids of the entries that long outboxes know.
@@ -109,6 +112,10 @@ impl Index {
             if let Some(expires) = row.expires_ms {
                 index.row_ends.insert((expires, key.pack()[..].into()));
             }
+        }
+        for (prefix, _) in tables.prefixes.iter() {
+            let first = keys_row(prefix, "");
+            index.keys_rows += tables.rows.range_within(&first, first.pack()).count() as u64;
         }
         let seen = tables.seen.iter().map(|(id, seen)| (seen.order, id));
         match Arrivals::of(seen, tables.meta.seen) {
@@ -176,18 +183,21 @@ impl Index {
                 self.turns_held += u64::from(ticket.grant.is_some());
             }
             if let Some(queue) = tables.queues.get_mut(&shared) {
-                queue.line.push_back(key.ticket);
+                queue.line.insert(key.ticket);
             }
         }
         for (key, queue) in tables.queues.iter() {
             if queue.line.is_empty() != (queue.idle > 0) {
                 return corrupt("a queue is idle with tickets, or neither");
             }
-            if queue.idle > 0 {
-                self.idle.insert(queue.idle, key.clone());
-            } else if key.kind == QueueKind::Lead {
+            if queue.idle == 0 && key.kind == QueueKind::Lead {
                 self.leads.insert(key.clone());
             }
+        }
+        let idle = tables.queues.iter().filter(|(_, queue)| queue.idle > 0);
+        match IdleQueues::of(idle.map(|(key, queue)| (queue.idle, key.clone())), tables.meta.idle) {
+            Some(idle) => self.idle = idle,
+            None => return corrupt("idle queues are numbered as none can be"),
         }
         match tables.kept.iter().all(|(queue, _)| tables.queues.contains(queue)) {
             true => Ok(()),
@@ -228,6 +238,8 @@ pub(crate) struct Progress {
     pub(crate) never_in_slices: bool,
     /// Tickets may wait elsewhere than with their channel's owner, as below level 5: for a look at the invariants.
     pub(crate) may_be_abroad: bool,
+    /// From this number on, message ids are known to be remembered with their chats.
+    pub(crate) ids_with_chats_from: Option<u64>,
     /// How much of what the dead left this entry has freed.
     pub(crate) freed: usize,
     /// Queues in which the dead have nothing: whoever ended since left nothing either.

@@ -181,7 +181,7 @@ impl Machine {
         let mut tables = self.tables.clone();
         for queue in self.tables.queues.iter().map(|(queue, _)| queue.clone()) {
             if let Some(queue) = tables.queues.get_mut(&queue) {
-                queue.line.clear();
+                queue.line = Default::default();
             }
         }
         let rebuilt = Index::build(&mut tables).expect("the tables agree");

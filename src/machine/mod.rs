@@ -13,7 +13,7 @@
 //! | `command`, `reply` | what can be asked, what is answered, what follows |
 //! | `state`, `records`, `limits` | the machine, what it stores and shows, its bounds |
 //! | `apply` | one batch: lanes, machine time, one command after the other |
-//! | `sessions`, `processes`, `queues`, `locks` | who lives, who waits, who holds |
+//! | `sessions`, `processes`, `queues`, `line`, `idle`, `locks` | who lives, who waits, who holds |
 //! | `channel_owners` | channels that belong to whoever leads them |
 //! | `rows`, `commit`, `journal`, `outbox`, `tasks`, `keyed` | what is written, and under whose authority |
 //! | `dedupe`, `arrivals` | message ids seen, and in which order |
@@ -21,7 +21,8 @@
 //! | `interruptions` | messages that were being handled when a process ended |
 //! | `rekey` | a chat's key that changes |
 //! | `views` | the reading side |
-//! | `table`, `tables`, `index` | how the state is kept |
+//! | `table`, `shard`, `tables`, `index` | how the state is kept |
+//! | `prefetch` | what a batch is going to look up, brought into the cache before |
 //! | `paged`, `facts` | tables whose bodies leave memory, and what stays of their records |
 //! | `stored`, `encoding`, `digest` | how it is written down |
 //! | `level`, `levels` | which programs understand what |
@@ -36,6 +37,7 @@ pub(crate) mod dedupe;
 pub(crate) mod digest;
 pub(crate) mod encoding;
 pub(crate) mod facts;
+pub(crate) mod idle;
 pub(crate) mod index;
 pub(crate) mod interruptions;
 pub(crate) mod invariants;
@@ -44,9 +46,11 @@ pub(crate) mod keyed;
 pub(crate) mod level;
 pub(crate) mod levels;
 pub(crate) mod limits;
+pub(crate) mod line;
 pub(crate) mod locks;
 pub(crate) mod outbox;
 pub(crate) mod paged;
+pub(crate) mod prefetch;
 pub(crate) mod processes;
 pub(crate) mod queues;
 pub(crate) mod records;
@@ -55,6 +59,7 @@ pub(crate) mod reply;
 pub(crate) mod rows;
 pub(crate) mod session_reaper;
 pub(crate) mod sessions;
+pub(crate) mod shard;
 pub(crate) mod state;
 pub(crate) mod stored;
 pub(crate) mod table;

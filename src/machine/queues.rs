@@ -70,13 +70,9 @@ impl Machine {
         owner: Option<Incarnation>,
         effects: &mut Vec<Effect>,
     ) -> TicketKey {
-        let ticket = self.next_ticket(&queue.prefix);
-        let prefix = self.prefix_id(&queue.prefix).expect("it just gave a ticket");
-        let key = TicketKey { prefix, ticket };
-        let shared = self.open_line(queue);
-        let record = self.tables.queues.get_mut(&shared).expect("its line was just opened");
-        record.line.push_back(ticket);
-        let first = record.line.len() == 1;
+        let key = self.next_ticket(&queue.prefix);
+        let (shared, len) = self.join_line(queue, key.ticket);
+        let first = len == 1;
         match shared.kind {
             QueueKind::Turn => self.index.turn_tickets += 1,
             QueueKind::Lead if first => drop(self.index.leads.insert(shared.clone())),
@@ -95,21 +91,23 @@ impl Machine {
         key
     }
 
-    /// The queue, for a ticket about to be put into its line: it is idle no more.
-    pub(crate) fn open_line(&mut self, queue: &QueueKey) -> Arc<QueueKey> {
-        let shared = match self.tables.queues.get_key(queue) {
-            Some(shared) => shared.clone(),
-            None => {
-                let shared = Arc::new(queue.clone());
-                self.tables.queues.insert(shared.clone(), Queue::default());
-                shared
-            }
+    /// Puts a ticket into the line of a queue, which is idle no more. Returns the queue and how long that line is.
+    pub(crate) fn join_line(
+        &mut self,
+        queue: &QueueKey,
+        ticket: TicketId,
+    ) -> (Arc<QueueKey>, usize) {
+        let Some((shared, record)) = self.tables.queues.get_key_mut(queue) else {
+            let (shared, mut record) = (Arc::new(queue.clone()), Queue::default());
+            record.line.insert(ticket);
+            self.tables.queues.insert(shared.clone(), record);
+            return (shared, 1);
         };
-        let record = self.tables.queues.get_mut(&shared).expect("found or put there above");
         if record.idle > 0 {
-            self.index.idle.remove(&std::mem::take(&mut record.idle));
+            self.index.idle.remove(std::mem::take(&mut record.idle));
         }
-        shared
+        record.line.insert(ticket);
+        (shared.clone(), record.line.len())
     }
 
     /// Grants the head of a queue, if it has an owner and is not granted yet.
@@ -117,9 +115,9 @@ impl Machine {
         let Some(key) = self.reaped_head(queue, effects) else { return };
         let head = self.live_ticket(key);
         let (Some(session), None) = (head.owner, head.grant) else { return };
-        let fence = self.fence_for(queue, session);
         let record = self.tables.queues.get_mut(queue).expect("its head was just found");
-        let grant = Grant { fence, previous: record.last.replace(session) };
+        let previous = record.last.replace(session);
+        let grant = Grant { fence: self.fence_for(queue, previous == Some(session)), previous };
         self.live_ticket_mut(key).grant = Some(grant);
         self.index.turns_held += u64::from(queue.kind == QueueKind::Turn);
         let queue = QueueKey::clone(queue);
@@ -131,10 +129,9 @@ impl Machine {
     }
 
     /// The fence of the next grant: the one that goes on, where it is this session's, else a new one.
-    fn fence_for(&mut self, queue: &Arc<QueueKey>, session: Incarnation) -> Fence {
-        let last = self.tables.queues.get(queue).and_then(|record| record.last);
+    fn fence_for(&mut self, queue: &Arc<QueueKey>, held_it_last: bool) -> Fence {
         match self.tables.kept.get(queue) {
-            Some(kept) if last == Some(session) => kept.fence,
+            Some(kept) if held_it_last => kept.fence,
             kept => {
                 if kept.is_some() {
                     self.tables.kept.remove(queue);
@@ -222,41 +219,30 @@ impl Machine {
             self.index.turns_held -= u64::from(ticket.grant.is_some());
         }
         let record = self.tables.queues.get_mut(&queue).expect("a ticket has its queue");
-        match record.line.front() {
-            Some(head) if *head == key.ticket => drop(record.line.pop_front()),
-            _ => {
-                let place = record.line.binary_search(&key.ticket);
-                record.line.remove(place.expect("a live ticket stands in its queue"));
-            }
-        }
+        assert!(record.line.remove(key.ticket), "a live ticket stands in its queue");
         if record.line.is_empty() {
-            self.retire(&queue);
+            if queue.kind == QueueKind::Lead {
+                self.index.leads.remove(&queue);
+            }
+            // Only its last holder is worth remembering.
+            if queue.kind == QueueKind::Lock || record.last.is_none() {
+                self.tables.queues.remove(&queue);
+            } else {
+                self.tables.meta.idle += 1;
+                record.idle = self.tables.meta.idle;
+                self.index.idle.push(record.idle, queue.clone());
+                self.evict_idle();
+            }
         }
         let prefix = queue.prefix.clone();
         effects.push(Effect::TicketEnded { session: ticket.owner, prefix, ticket: key.ticket });
         queue
     }
 
-    /// A queue has no tickets any more: remembers its last holder, or forgets the queue.
-    fn retire(&mut self, queue: &Arc<QueueKey>) {
-        if queue.kind == QueueKind::Lead {
-            self.index.leads.remove(queue);
-        }
-        let record = self.tables.queues.get_mut(queue).expect("the caller holds it");
-        if queue.kind == QueueKind::Lock || record.last.is_none() {
-            self.tables.queues.remove(queue);
-            return;
-        }
-        self.tables.meta.idle += 1;
-        record.idle = self.tables.meta.idle;
-        self.index.idle.insert(record.idle, queue.clone());
-        self.evict_idle();
-    }
-
     /// Forgets the queues that have been idle longest, beyond the bound (guarantee I2).
     pub(crate) fn evict_idle(&mut self) {
         while self.index.idle.len() as u64 > u64::from(self.tables.meta.limits.idle_keys_max) {
-            if let Some((_, oldest)) = self.index.idle.pop_first() {
+            if let Some(oldest) = self.index.idle.pop_oldest() {
                 self.tables.queues.remove(&oldest);
                 self.tables.kept.remove(&oldest);
             }
@@ -306,9 +292,11 @@ impl Machine {
         let prefix = prefix.prefix_id;
         self.reap(queue, effects);
         // The granted one is the head, so the first is the one to end in either case.
-        let line = self.tables.queues.get(queue).into_iter().flat_map(|queue| &queue.line);
-        let mut keys = line.map(|ticket| TicketKey { prefix, ticket: *ticket });
-        match keys.find(|key| self.live_ticket(*key).owner == Some(session)) {
+        let line = self.tables.queues.get(queue).into_iter().flat_map(|queue| queue.line.iter());
+        let own = line
+            .map(|ticket| TicketKey { prefix, ticket: *ticket })
+            .find(|key| self.live_ticket(*key).owner == Some(session));
+        match own {
             Some(key) => self.release(&queue.prefix, key.ticket, session, effects),
             None => Reply::TicketGone,
         }
@@ -359,7 +347,7 @@ impl Machine {
 
     /// The first ticket of a queue.
     pub(crate) fn head(&self, queue: &QueueKey) -> Option<TicketKey> {
-        let ticket = *self.tables.queues.get(queue)?.line.front()?;
+        let ticket = self.tables.queues.get(queue)?.line.front()?;
         Some(TicketKey { prefix: self.prefix_id(&queue.prefix)?, ticket })
     }
 

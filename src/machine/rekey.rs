@@ -170,7 +170,7 @@ impl Machine {
 
     fn line_of(&self, queue: &QueueKey) -> Vec<TicketKey> {
         let Some(prefix) = self.prefix_id(&queue.prefix) else { return Vec::new() };
-        let line = self.tables.queues.get(queue).into_iter().flat_map(|record| &record.line);
+        let line = self.tables.queues.get(queue).into_iter().flat_map(|record| record.line.iter());
         line.map(|ticket| TicketKey { prefix, ticket: *ticket }).collect()
     }
 
@@ -195,24 +195,21 @@ impl Machine {
             }
         }
         let to = QueueKey { name, ..QueueKey::clone(from) };
-        let to = (!durable.is_empty()).then(|| self.open_line(&to));
+        let mut shared = None;
         for key in durable {
-            let Some(to) = &to else { break };
             self.ungrant(key);
+            let to = shared.insert(self.join_line(&to, key.ticket).0);
             self.live_ticket_mut(key).queue = to.clone();
-            let record = self.tables.queues.get_mut(to).expect("its line was just opened");
-            let place = record.line.partition_point(|ticket| *ticket < key.ticket);
-            record.line.insert(place, key.ticket);
             let message = self.tables.journal.get_mut(&key).expect("it is durable");
             Arc::make_mut(message).chat.clone_from(&to.name);
         }
         if let Some(record) = self.tables.queues.remove(from)
             && record.idle > 0
         {
-            self.index.idle.remove(&record.idle);
+            self.index.idle.remove(record.idle);
         }
         self.tables.kept.remove(from);
-        if let Some(to) = to {
+        if let Some(to) = shared {
             self.grant_first(&to, effects);
         }
     }

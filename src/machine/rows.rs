@@ -5,7 +5,7 @@
 //! removed a little later, a bounded number an apply.
 
 use super::command::RowKey;
-use super::facts::RowFacts;
+use super::facts::{RowFacts, is_keys_row};
 use super::limits::SWEEP_MAX;
 use super::paged::{Body, Fetch, PackedKey};
 use super::records::Row;
@@ -34,9 +34,9 @@ impl Machine {
         let revision = Revision(self.tables.meta.revision);
         let expires_ms = ttl_ms.map(|ttl| self.tables.meta.now_ms.saturating_add(ttl));
         let (facts, body) = RowFacts::of(key, value, revision, expires_ms);
-        if let Some(old) = self.tables.rows.set_with_body(key, &facts, body)
-            && let Some(expires) = old.expires_ms
-        {
+        let old = self.tables.rows.set_with_body(key, &facts, body);
+        self.index.keys_rows += u64::from(old.is_none() && is_keys_row(key));
+        if let Some(expires) = old.and_then(|old| old.expires_ms) {
             self.index.row_ends.remove(&(expires, key.pack()[..].into()));
         }
         if let Some(expires) = expires_ms {
@@ -48,6 +48,7 @@ impl Machine {
 
     pub(crate) fn delete_row(&mut self, key: &RowKey, effects: &mut Vec<Effect>) {
         if let Some(old) = self.tables.rows.remove(key) {
+            self.index.keys_rows -= u64::from(is_keys_row(key));
             if let Some(expires) = old.expires_ms {
                 self.index.row_ends.remove(&(expires, key.pack()[..].into()));
             }

@@ -8,23 +8,22 @@
 //! each an `Arc` of its shards. Holding a table still clones the groups' `Arc`s; a later write copies
 //! the list of its group and the one shard it touches, once. Both are small at a million chats: one
 //! entry of the log may touch hundreds of shards right after a save point, and the next waits for all those
-//! copies. Beside each group stand the keys touched since the last save point, each with whether it existed at
-//! that save point, so a key that came and went in between leaves no record.
+//! copies.
+//!
+//! Each save point begins an *epoch*. A record knows in which one it came and in which it last changed, so a write
+//! looks into no second map, and a key that came and went within an epoch leaves nothing to save.
 //!
 //! A small table is one shard in one group, so it stays in the processor's cache. Past [`SMALL_RECORDS`] it is spread
 //! over all its groups, each of which doubles its shards as it fills.
-//!
-//! A shard is a [`HashMap`], except where a table must be walked in order ([`Shelf`]): with keys
-//! that are strings behind pointers, each step of a sorted search is a miss of the cache, and
-//! lookups are half of what an apply costs.
 //!
 //! Invariants: which shard a key lives in, and where in it, is nobody's business outside this file:
 //! everything that leaves a table (records, hashes) is in key order or independent of order.
 
 use std::borrow::Borrow;
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::cmp::Ordering;
+use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash};
+use std::hint::black_box;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
 use std::sync::{Arc, OnceLock};
@@ -36,14 +35,12 @@ use serde::de::DeserializeOwned;
 use super::digest;
 use super::encoding::{decode, encode, record_key};
 use super::records::LoadError;
+use super::shard::{Epoch, Record, ShardMap, Sorted, Unsorted};
 
 /// A map by hash. Chats are named by strangers, so the hash is seeded in every process anew: nobody
 /// can choose names that collide, and an order that mattered after all would differ between nodes,
 /// which their state marks and the tests compare.
 pub(crate) type Hashed<K, V> = HashMap<K, V, RandomState>;
-
-/// A shard's capacity up to which it is not worth giving memory back.
-const ROOM_MIN: usize = 7;
 
 /// Shards of a group at the most; two in the machine's own tests, so that they have several groups.
 const GROUP: usize = if cfg!(test) { 2 } else { 64 };
@@ -54,149 +51,51 @@ const SHARD_RECORDS: usize = if cfg!(test) { 2 } else { 32 };
 /// Records up to which a table is one shard. A copy of so many takes some 100 µs.
 const SMALL_RECORDS: u64 = if cfg!(test) { 4 } else { 2_048 };
 
-/// What a shard has to be able to do.
-pub(crate) trait Shelf<K, V>: Clone + Default {
-    fn find<Q>(&self, key: &Q) -> Option<(&K, &V)>
-    where
-        K: Borrow<Q>,
-        Q: Ord + Hash + ?Sized;
-    fn find_mut<Q>(&mut self, key: &Q) -> Option<&mut V>
-    where
-        K: Borrow<Q>,
-        Q: Ord + Hash + ?Sized;
-    fn put(&mut self, key: K, value: V) -> Option<V>;
-    fn take<Q>(&mut self, key: &Q) -> Option<(K, V)>
-    where
-        K: Borrow<Q>,
-        Q: Ord + Hash + ?Sized;
-    fn all<'a>(&'a self) -> impl Iterator<Item = (&'a K, &'a V)>
-    where
-        K: 'a,
-        V: 'a;
-    /// Gives back the room that a burst has left.
-    fn shrink(&mut self) {}
-}
+/// The epoch of what was loaded: before the first of its table.
+const LOADED: Epoch = 0;
 
-/// Both kinds of map do this alike, under the same names.
-macro_rules! as_the_map_does {
-    () => {
-        fn find<Q>(&self, key: &Q) -> Option<(&K, &V)>
-        where
-            K: Borrow<Q>,
-            Q: Ord + Hash + ?Sized,
-        {
-            self.get_key_value(key)
-        }
-
-        fn find_mut<Q>(&mut self, key: &Q) -> Option<&mut V>
-        where
-            K: Borrow<Q>,
-            Q: Ord + Hash + ?Sized,
-        {
-            self.get_mut(key)
-        }
-
-        fn put(&mut self, key: K, value: V) -> Option<V> {
-            self.insert(key, value)
-        }
-
-        fn take<Q>(&mut self, key: &Q) -> Option<(K, V)>
-        where
-            K: Borrow<Q>,
-            Q: Ord + Hash + ?Sized,
-        {
-            self.remove_entry(key)
-        }
-
-        fn all<'a>(&'a self) -> impl Iterator<Item = (&'a K, &'a V)>
-        where
-            K: 'a,
-            V: 'a,
-        {
-            self.iter()
-        }
-    };
-}
-
-impl<K: Ord + Clone, V: Clone> Shelf<K, V> for BTreeMap<K, V> {
-    as_the_map_does!();
-}
-
-impl<K: Eq + Hash + Clone, V: Clone> Shelf<K, V> for Hashed<K, V> {
-    as_the_map_does!();
-
-    fn shrink(&mut self) {
-        if self.capacity() > ROOM_MIN && self.len() < self.capacity() / 8 {
-            self.shrink_to(self.len() * 2);
-        }
-    }
-}
-
-/// The shards of one group.
+/// The shards of one group, a power of two of them.
 type Shards<S> = Arc<[Arc<Shard<S>>]>;
 
 #[derive(Debug, Clone, Default)]
 struct Shard<S> {
     map: S,
+    /// None of its records has changed in a later epoch.
+    changed: Epoch,
     /// The hash of its records, until it changes. The state is hashed every few seconds, which so costs what has
     /// changed and not all there is.
     hash: OnceLock<u64>,
 }
 
-/// Where a key lives.
-#[derive(Debug, Clone)]
-struct Places {
-    /// Seeded apart from the shards' own maps.
-    spread: RandomState,
-    groups: usize,
-    /// The most shards of a group.
-    each: usize,
-}
-
-impl Places {
-    fn is_spread(&self) -> bool {
-        self.each > 1
-    }
-
-    /// The group of a key, and the bits that pick its shard there.
-    fn of<Q: Hash + ?Sized>(&self, key: &Q) -> (usize, usize) {
-        if !self.is_spread() {
-            return (0, 0);
-        }
-        let hash = self.spread.hash_one(key);
-        ((hash >> 32) as usize & (self.groups - 1), hash as usize)
-    }
-}
-
-/// The shard that these bits pick. A group has a power of two of them.
-fn pick<S>(shards: &Shards<S>, bits: usize) -> &S {
-    &shards[bits & (shards.len() - 1)].map
-}
-
 /// A sharded, copy-on-write map that knows what changed since its last save point.
 #[derive(Debug, Clone)]
-pub(crate) struct Table<K, V, S = Hashed<K, V>> {
-    groups: Vec<Group<K, V, S>>,
-    places: Places,
+pub(crate) struct Table<K, V, S = Unsorted<K, V>> {
+    /// A power of two of them.
+    groups: Vec<Group<S>>,
+    /// One hash picks the group, the shard and the place in it, each by bits of its own.
+    hasher: RandomState,
+    /// The most shards of a group; 1 while the table is small.
+    group_shards: usize,
     /// The most shards, once it is spread.
     shards_max: usize,
     len: u64,
-    /// Whether anything was touched since the last save point; spares a look at every group.
-    touched: bool,
+    epoch: Epoch,
+    /// Keys that the last save point had and that were removed since. Some may have come again.
+    removed: Vec<K>,
+    value: PhantomData<V>,
 }
 
 #[derive(Debug, Clone)]
-struct Group<K, V, S> {
+struct Group<S> {
     live: Shards<S>,
     len: usize,
-    /// Keys touched since the last save point → whether the last save point had them.
-    touched: Hashed<K, bool>,
-    value: PhantomData<V>,
+    /// None of its records has changed in a later epoch.
+    changed: Epoch,
 }
 
 /// A table held still.
 #[derive(Debug, Clone)]
-pub(crate) struct FrozenTable<K, V, S = Hashed<K, V>> {
+pub(crate) struct FrozenTable<K, V, S = Unsorted<K, V>> {
     groups: Vec<Shards<S>>,
     len: u64,
     entry: PhantomData<(K, V)>,
@@ -204,53 +103,80 @@ pub(crate) struct FrozenTable<K, V, S = Hashed<K, V>> {
 
 /// What changed in a table between two save points, held still.
 #[derive(Debug)]
-pub(crate) struct SavePointTable<K, V, S = Hashed<K, V>> {
-    groups: Vec<SavePointGroup<K, S>>,
-    places: Places,
+pub(crate) struct SavePointTable<K, V, S = Unsorted<K, V>> {
+    /// Those with changes.
+    groups: Vec<Shards<S>>,
+    epoch: Epoch,
+    removed: Vec<K>,
     value: PhantomData<V>,
 }
 
-#[derive(Debug)]
-struct SavePointGroup<K, S> {
-    live: Shards<S>,
-    touched: Hashed<K, bool>,
-}
-
-impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
+impl<K: Ord + Hash + Clone, V: Clone, S: ShardMap<K, V>> Table<K, V, S> {
     /// An empty table. `shards` at most, a power of two: many where a table grows with the chats, one
     /// where it is small or must be walked in order.
     pub(crate) fn new(shards: usize) -> Self {
         assert!(shards.is_power_of_two(), "a shard is picked by masking");
         Self {
             groups: vec![Group::new()],
-            places: Places { spread: RandomState::default(), groups: 1, each: 1 },
+            hasher: RandomState::default(),
+            group_shards: 1,
             shards_max: shards,
             len: 0,
-            touched: false,
+            epoch: LOADED + 1,
+            removed: Vec::new(),
+            value: PhantomData,
         }
     }
 
-    /// Counts a record that was put; whether its key is new.
-    fn count(&mut self, is_new: bool) {
-        self.len += u64::from(is_new);
-        if self.len > SMALL_RECORDS && !self.places.is_spread() && self.shards_max > 1 {
+    fn is_spread(&self) -> bool {
+        self.group_shards > 1
+    }
+
+    fn group_of(&self, hash: u64) -> usize {
+        (hash >> 32) as usize & (self.groups.len() - 1)
+    }
+
+    fn map_of(&self, hash: u64) -> &S {
+        let group = &self.groups[self.group_of(hash)];
+        &group.live[group.shard_of(hash)].map
+    }
+
+    /// Adds a record under a key that it does not have.
+    fn add(&mut self, hash: u64, key: K, record: Record<V>) {
+        self.place(hash, key, record);
+        self.len += 1;
+        if self.len > SMALL_RECORDS && !self.is_spread() && self.shards_max > 1 {
             self.reshard(self.shards_max);
+        }
+    }
+
+    fn place(&mut self, hash: u64, key: K, record: Record<V>) {
+        let group = self.group_of(hash);
+        let group = &mut self.groups[group];
+        group.map_mut(hash, record.changed).add(&self.hasher, hash, key, record);
+        group.len += 1;
+        if group.len > group.live.len() * SHARD_RECORDS && group.live.len() < self.group_shards {
+            let twice = (0..group.live.len() * 2).map(|_| Arc::default()).collect();
+            let before = std::mem::replace(&mut group.live, twice);
+            group.len = 0;
+            self.place_all(&before);
+        }
+    }
+
+    #[cold]
+    fn place_all(&mut self, shards: &Shards<S>) {
+        for (key, record) in shards.iter().flat_map(|shard| shard.map.all()) {
+            self.place(self.hasher.hash_one(key), key.clone(), record.clone());
         }
     }
 
     /// Moves all records, so only while they are few.
     #[cold]
     fn reshard(&mut self, shards: usize) {
-        self.places.each = shards.min(GROUP);
-        self.places.groups = shards / self.places.each;
-        for old in std::mem::replace(&mut self.groups, vec![Group::new(); self.places.groups]) {
-            for (key, value) in old.live.iter().flat_map(|shard| shard.map.all()) {
-                let (group, shard) = self.places.of(key);
-                self.groups[group].put(&self.places, shard, key.clone(), value.clone());
-            }
-            for (key, existed) in old.touched {
-                self.groups[self.places.of(&key).0].touched.insert(key, existed);
-            }
+        self.group_shards = shards.min(GROUP);
+        let groups = vec![Group::new(); shards / self.group_shards];
+        for old in std::mem::replace(&mut self.groups, groups) {
+            self.place_all(&old.live);
         }
     }
 
@@ -258,7 +184,7 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
         self.len
     }
 
-    fn find<Q>(&self, key: &Q) -> Option<(&K, &V)>
+    fn find<Q>(&self, key: &Q) -> Option<(&K, &Record<V>)>
     where
         K: Borrow<Q>,
         Q: Ord + Hash + ?Sized,
@@ -266,8 +192,8 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
         if self.len == 0 {
             return None;
         }
-        let (group, shard) = self.places.of(key);
-        pick(&self.groups[group].live, shard).find(key)
+        let hash = self.hasher.hash_one(key);
+        self.map_of(hash).find(hash, key)
     }
 
     pub(crate) fn get<Q>(&self, key: &Q) -> Option<&V>
@@ -275,7 +201,7 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
         K: Borrow<Q>,
         Q: Ord + Hash + ?Sized,
     {
-        self.find(key).map(|(_, value)| value)
+        self.find(key).map(|(_, record)| &record.value)
     }
 
     /// The key as it is stored, to share it.
@@ -292,35 +218,38 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
         K: Borrow<Q>,
         Q: Ord + Hash + ?Sized,
     {
-        self.get(key).is_some()
+        self.find(key).is_some()
     }
 
-    /// A value to change; counts as touched.
+    /// A value to change; counts as changed.
     pub(crate) fn get_mut<Q>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
         Q: Ord + Hash + ?Sized,
     {
-        let (group, shard) = self.places.of(key);
-        let group = &mut self.groups[group];
-        if !group.touched.contains_key(key) {
-            let (owned, _) = pick(&group.live, shard).find(key)?;
-            group.touched.insert(owned.clone(), true);
-            self.touched = true;
-        }
-        group.shard_mut(shard).find_mut(key)
+        self.get_key_mut(key).map(|(_, value)| value)
+    }
+
+    /// The same with the key as it is stored.
+    pub(crate) fn get_key_mut<Q>(&mut self, key: &Q) -> Option<(&K, &mut V)>
+    where
+        K: Borrow<Q>,
+        Q: Ord + Hash + ?Sized,
+    {
+        let hash = self.hasher.hash_one(key);
+        let group = self.group_of(hash);
+        let (key, record) = self.groups[group].map_mut(hash, self.epoch).find_mut(hash, key)?;
+        record.changed = self.epoch;
+        Some((key, &mut record.value))
     }
 
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let (group, shard) = self.places.of(&key);
-        let group = &mut self.groups[group];
-        if !group.touched.contains_key(&key) {
-            group.touched.insert(key.clone(), pick(&group.live, shard).find(&key).is_some());
-            self.touched = true;
+        let hash = self.hasher.hash_one(&key);
+        if self.map_of(hash).find(hash, &key).is_some() {
+            return self.get_mut(&key).map(|old| std::mem::replace(old, value));
         }
-        let old = group.put(&self.places, shard, key, value);
-        self.count(old.is_none());
-        old
+        self.add(hash, key, Record { value, came: self.epoch, changed: self.epoch });
+        None
     }
 
     /// Takes a record that is on disk already; whether its key is new.
@@ -330,9 +259,11 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
         V: DeserializeOwned,
     {
         let (key, value): (K, V) = (decode(key)?, decode(value)?);
-        let (group, shard) = self.places.of(&key);
-        let is_new = self.groups[group].put(&self.places, shard, key, value).is_none();
-        self.count(is_new);
+        let hash = self.hasher.hash_one(&key);
+        let is_new = self.map_of(hash).find(hash, &key).is_none();
+        if is_new {
+            self.add(hash, key, Record { value, came: LOADED, changed: LOADED });
+        }
         Ok(is_new)
     }
 
@@ -344,35 +275,29 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
         if self.len == 0 {
             return None;
         }
-        let (group, shard) = self.places.of(key);
-        let group = &mut self.groups[group];
+        let hash = self.hasher.hash_one(key);
         // Looked up first, so that removing what is absent copies no shard.
-        pick(&group.live, shard).find(key)?;
-        let shard = group.shard_mut(shard);
-        let (key, old) = shard.take(key)?;
+        self.map_of(hash).find(hash, key)?;
+        let (group, is_spread) = (self.group_of(hash), self.is_spread());
+        let group = &mut self.groups[group];
+        let map = group.map_mut(hash, LOADED);
+        let (key, old) = map.take(hash, key)?;
         // A small table keeps its room: tickets come and go by the batch.
-        if self.places.is_spread() {
-            shard.shrink();
+        if is_spread {
+            map.shrink(&self.hasher);
         }
-        match group.touched.entry(key) {
-            Entry::Vacant(untouched) => drop(untouched.insert(true)),
-            // Came and went since the last save point: to that save point it is as if it never was.
-            Entry::Occupied(came) if !came.get() => drop(came.remove()),
-            Entry::Occupied(_) => {}
+        if old.came != self.epoch {
+            self.removed.push(key);
         }
-        self.touched = true;
         group.len -= 1;
         self.len -= 1;
-        Some(old)
+        Some(old.value)
     }
 
     /// Everything, shard by shard. For what does not depend on order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.shards().flat_map(|shard| shard.all())
-    }
-
-    fn shards(&self) -> impl Iterator<Item = &S> {
-        self.groups.iter().flat_map(|group| group.live.iter()).map(|shard| &shard.map)
+        let shards = self.groups.iter().flat_map(|group| group.live.iter());
+        shards.flat_map(|shard| shard.map.all()).map(|(key, record)| (key, &record.value))
     }
 
     /// Holds the table still.
@@ -383,15 +308,15 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
 
     /// What changed since the last save point; the next one starts here.
     pub(crate) fn save_point(&mut self) -> SavePointTable<K, V, S> {
-        let mut groups = Vec::new();
-        if std::mem::take(&mut self.touched) {
-            for group in self.groups.iter_mut().filter(|group| !group.touched.is_empty()) {
-                let touched = std::mem::take(&mut group.touched);
-                groups.push(SavePointGroup { live: group.live.clone(), touched });
-            }
-        }
-        let changes = SavePointTable { groups, places: self.places.clone(), value: PhantomData };
-        if self.places.is_spread() && self.len <= SMALL_RECORDS / 2 {
+        let changed = self.groups.iter().filter(|group| group.changed == self.epoch);
+        let changes = SavePointTable {
+            groups: changed.map(|group| group.live.clone()).collect(),
+            epoch: self.epoch,
+            removed: std::mem::take(&mut self.removed),
+            value: PhantomData,
+        };
+        self.mark_clean();
+        if self.is_spread() && self.len <= SMALL_RECORDS / 2 {
             self.reshard(1);
         }
         changes
@@ -399,73 +324,84 @@ impl<K: Ord + Hash + Clone, V: Clone, S: Shelf<K, V>> Table<K, V, S> {
 
     /// Forgets what changed: the state as it stands is on disk.
     pub(crate) fn mark_clean(&mut self) {
-        self.touched = false;
-        for group in &mut self.groups {
-            group.touched = Hashed::default();
-        }
+        self.epoch += 1;
+        self.removed = Vec::new();
     }
 }
 
-impl<K: Hash + Clone, V: Clone, S: Shelf<K, V>> Group<K, V, S> {
+impl<S: Clone + Default> Group<S> {
     fn new() -> Self {
-        Self {
-            live: [Arc::default()].into(),
-            len: 0,
-            touched: Hashed::default(),
-            value: PhantomData,
-        }
+        Self { live: [Arc::default()].into(), len: 0, changed: LOADED }
     }
 
-    fn put(&mut self, places: &Places, shard: usize, key: K, value: V) -> Option<V> {
-        let old = self.shard_mut(shard).put(key, value);
-        self.len += usize::from(old.is_none());
-        if self.len > self.live.len() * SHARD_RECORDS && self.live.len() < places.each {
-            let twice = (0..self.live.len() * 2).map(|_| Arc::default()).collect();
-            let before = std::mem::replace(&mut self.live, twice);
-            for (key, value) in before.iter().flat_map(|shard| shard.map.all()) {
-                self.shard_mut(places.of(key).1).put(key.clone(), value.clone());
-            }
-        }
-        old
+    fn shard_of(&self, hash: u64) -> usize {
+        (hash >> 44) as usize & (self.live.len() - 1)
     }
 
-    /// A shard to change; copied first where somebody holds it still.
-    fn shard_mut(&mut self, shard: usize) -> &mut S {
-        let shard = shard & (self.live.len() - 1);
+    /// A shard that gets a record of this epoch; copied first where somebody holds it still.
+    fn map_mut(&mut self, hash: u64, epoch: Epoch) -> &mut S {
+        let shard = self.shard_of(hash);
         let shard = Arc::make_mut(&mut Arc::make_mut(&mut self.live)[shard]);
+        self.changed = self.changed.max(epoch);
+        shard.changed = shard.changed.max(epoch);
         shard.hash.take();
         &mut shard.map
     }
 }
 
-impl<K: Ord + Hash + Clone, V: Clone> Table<K, V, BTreeMap<K, V>> {
-    /// The entries of a range in key order.
-    pub(crate) fn range(&self, range: impl RangeBounds<K>) -> impl Iterator<Item = (&K, &V)> {
-        assert_eq!(self.shards_max, 1, "a sorted table has one shard");
-        self.groups[0].live[0].map.range(range)
+impl<K: Ord + Hash + Clone, V: Clone> Table<K, V> {
+    /// Brings the records of these keys, or of what hashes as they do, into the processor's cache.
+    ///
+    /// A lookup follows half a dozen pointers and waits for memory at each. Taken a step at a time for all keys, those
+    /// waits overlap. `steps` are the further ones, behind the pointers of a record.
+    pub(crate) fn prefetch<Q: Hash>(
+        &self,
+        keys: impl Iterator<Item = Q>,
+        steps: &[fn(&K, &V) -> usize],
+    ) {
+        if !self.is_spread() {
+            return;
+        }
+        let hashes: Vec<u64> = keys.map(|key| self.hasher.hash_one(key)).collect();
+        black_box(hashes.iter().fold(0, |all, hash| all | self.map_of(*hash).len()));
+        let found = hashes.iter().filter_map(|hash| self.map_of(*hash).find(*hash, |_| true));
+        let found: Vec<_> = found.collect();
+        for step in steps {
+            black_box(found.iter().fold(0, |all, (key, record)| all | step(key, &record.value)));
+        }
     }
 }
 
-impl<K: Ord + Serialize, V: Serialize, S: Shelf<K, V>> FrozenTable<K, V, S> {
+impl<K: Ord + Hash + Clone, V: Clone> Table<K, V, Sorted<K, V>> {
+    /// The entries of a range in key order.
+    pub(crate) fn range(&self, range: impl RangeBounds<K>) -> impl Iterator<Item = (&K, &V)> {
+        assert_eq!(self.shards_max, 1, "a sorted table has one shard");
+        self.groups[0].live[0].map.range(range).map(|(key, (_, record))| (key, &record.value))
+    }
+}
+
+impl<K: Ord + Serialize, V: Serialize, S: ShardMap<K, V>> FrozenTable<K, V, S> {
     pub(crate) fn len(&self) -> u64 {
         self.len
     }
 
     fn entries(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.groups.iter().flat_map(|group| group.iter()).flat_map(|shard| shard.map.all())
+        let shards = self.groups.iter().flat_map(|group| group.iter());
+        shards.flat_map(|shard| shard.map.all()).map(|(key, record)| (key, &record.value))
     }
 
     /// Its records in key order.
     pub(crate) fn records(&self, tag: u8) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> + '_ {
-        let mut entries: Vec<(&K, &V)> = self.entries().collect();
-        entries.sort_unstable_by_key(|(key, _)| *key);
-        entries.into_iter().map(move |(key, value)| (record_key(tag, key), encode(value)))
+        let entries = self.entries().map(|(key, value)| (key, Some(value)));
+        let sorted = sorted(entries.collect());
+        sorted.filter_map(move |(key, value)| Some((record_key(tag, key), encode(value?))))
     }
 
     /// The hash of its records.
     pub(crate) fn hash(&self, tag: u8) -> u64 {
-        let of_record =
-            |(key, value): (&K, &V)| digest::of_record(&record_key(tag, key), &encode(value));
+        let of_record = |(key, record): (&K, &Record<V>)| {
+            digest::of_record(&record_key(tag, key), &encode(&record.value))
+        };
         let of_map = |map: &S| map.all().map(of_record).fold(0, u64::wrapping_add);
         let shards = self.groups.iter().flat_map(|group| group.iter());
         shards
@@ -474,41 +410,50 @@ impl<K: Ord + Serialize, V: Serialize, S: Shelf<K, V>> FrozenTable<K, V, S> {
     }
 }
 
-impl<K: Ord + Hash + Serialize, V: Serialize, S: Shelf<K, V>> SavePointTable<K, V, S> {
-    /// The value that a group had at the save point.
-    fn value<'a>(&self, group: &'a SavePointGroup<K, S>, key: &K) -> Option<&'a V>
-    where
-        K: 'a,
-    {
-        let (_, shard) = self.places.of(key);
-        pick(&group.live, shard).find(key).map(|(_, value)| value)
+impl<K: Ord + Serialize, V: Serialize, S: ShardMap<K, V>> SavePointTable<K, V, S> {
+    fn written(&self) -> impl Iterator<Item = (&K, Option<&V>)> {
+        let shards = self.groups.iter().flat_map(|group| group.iter());
+        let records = shards.filter(|shard| shard.changed == self.epoch);
+        let records = records.flat_map(|shard| shard.map.all());
+        records
+            .filter(|(_, record)| record.changed == self.epoch)
+            .map(|(key, record)| (key, Some(&record.value)))
     }
 
     /// Records that changed, in key order: so the database reads and writes each of its pages once.
     pub(crate) fn records(&self, tag: u8) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> + '_ {
-        let mut changed: Vec<(&K, Option<&V>)> = Vec::new();
-        for group in &self.groups {
-            for (key, existed) in &group.touched {
-                let value = self.value(group, key);
-                if *existed || value.is_some() {
-                    changed.push((key, value));
-                }
-            }
-        }
-        changed.sort_unstable_by_key(|(key, _)| *key);
-        changed.into_iter().map(move |(key, value)| (record_key(tag, key), value.map(encode)))
+        let removed = self.removed.iter().map(|key| (key, None));
+        let sorted = sorted(self.written().chain(removed).collect());
+        sorted.map(move |(key, value)| (record_key(tag, key), value.map(encode)))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.groups.iter().all(|group| {
-            let mut touched = group.touched.iter();
-            touched.all(|(key, existed)| !existed && self.value(group, key).is_none())
-        })
+        self.removed.is_empty() && self.written().next().is_none()
     }
+}
+
+/// In key order. Of a key that went and came again, the value stays.
+fn sorted<'a, K: Ord, V>(
+    records: Vec<(&'a K, Option<&'a V>)>,
+) -> impl Iterator<Item = (&'a K, Option<&'a V>)> {
+    let rank = |at: usize| (records[at].0, records[at].1.is_none());
+    let mut order = order(records.len(), &|one, other| rank(one).cmp(&rank(other)));
+    order.dedup_by_key(|at| records[*at].0);
+    order.into_iter().map(move |at| records[at])
+}
+
+/// Not generic, or a sort would be compiled for each table.
+#[inline(never)]
+fn order(len: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
+    let mut order: Vec<usize> = (0..len).collect();
+    order.sort_unstable_by(|one, other| compare(*one, *other));
+    order
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     #[test]
@@ -542,13 +487,30 @@ mod tests {
             saved.extend(table.save_point().records(1));
             let saved = saved.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
             assert!(saved.eq(table.freeze().records(1)), "{keys:?}");
-            assert_eq!(table.places.is_spread(), keys.len() > 4);
+            assert_eq!(table.is_spread(), keys.len() > 4);
         }
     }
 
     #[test]
+    fn a_save_point_has_the_last_word_on_each_key_and_none_on_what_came_and_went() {
+        let mut table: Table<u8, u8> = Table::new(16);
+        (0..4).for_each(|key| _ = table.insert(key, 0));
+        table.save_point();
+        // 0 goes and comes, 1 goes twice, 2 changes, 3 stays, 4 comes and goes.
+        [0, 1].into_iter().for_each(|key| _ = table.remove(&key));
+        [0, 1, 2, 4].into_iter().for_each(|key| _ = table.insert(key, 9));
+        [1, 4].into_iter().for_each(|key| _ = table.remove(&key));
+        let changes: Vec<_> = table.save_point().records(1).collect();
+        let expected = [(0, Some(vec![9])), (1, None), (2, Some(vec![9]))];
+        assert_eq!(changes, expected.map(|(key, value)| (vec![1, key], value)));
+        table.insert(5, 0);
+        table.remove(&5);
+        assert!(table.get_mut(&6).is_none() && table.save_point().is_empty());
+    }
+
+    #[test]
     fn a_range_is_in_order() {
-        let mut table: Table<u32, u32, BTreeMap<_, _>> = Table::new(1);
+        let mut table: Table<u32, u32, Sorted<_, _>> = Table::new(1);
         (0..1_000).for_each(|key| assert!(table.insert(key, key + 1).is_none()));
         let found = table.range(100..900).map(|(key, value)| (*key, *value));
         assert!(found.eq((100..900).map(|key| (key, key + 1))));

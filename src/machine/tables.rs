@@ -4,7 +4,6 @@
 //! index. What only speeds up finding things stands in [`super::index`] and is rebuilt on load.
 //! Tags name tables on disk: they are never reused and never change.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -13,9 +12,11 @@ use super::command::{IdempotencyKey, QueueKey, SessionKind};
 use super::digest::Digest;
 use super::encoding::decode;
 use super::facts::{EntryFacts, Outbox, PrefixId, RowFacts, SeenMessage};
+use super::line::Line;
 use super::paged::{PagedChanges, PagedTable, Tree};
 use super::records::{JournalRecord, Limits, LoadError};
 use super::reply::{EndReason, Grant, Reply};
+use super::shard::Sorted;
 use super::table::{FrozenTable, SavePointTable, Table};
 use crate::types::{Fence, Incarnation, NodeId, Prefix, ProcessToken, TicketId};
 
@@ -98,7 +99,7 @@ pub(crate) struct Queue {
     pub(crate) idle: u64,
     /// Its tickets in order, which is the order of their ids: found again from the tickets on load.
     #[serde(skip)]
-    pub(crate) line: std::collections::VecDeque<TicketId>,
+    pub(crate) line: Line,
 }
 
 /// A fence that goes on with the next ticket of the session that was granted last (guarantee B10).
@@ -161,7 +162,7 @@ pub(crate) struct KeyedReply {
     pub(crate) expires_ms: u64,
 }
 
-type SortedTable<K, V> = Table<K, V, BTreeMap<K, V>>;
+type SortedTable<K, V> = Table<K, V, Sorted<K, V>>;
 
 /// What a kind of table is when it is held still, and what its changes are.
 pub(crate) trait Forms {

@@ -58,7 +58,7 @@ impl Machine {
             (Some(grant), Some(session)) => TicketState::Granted { queue, session, grant },
             (_, session) => {
                 let line = self.tables.queues.get(&queue).map(|queue| &queue.line);
-                let place = line.and_then(|line| line.binary_search(&ticket).ok());
+                let place = line.and_then(|line| line.position(ticket));
                 let ahead = place.expect("a live ticket stands in its queue") as u64;
                 TicketState::Waiting { queue, session, ahead }
             }
@@ -82,7 +82,7 @@ impl Machine {
         let Some(head) = self.head(queue) else { return false };
         let holds = self.live_ticket(head).grant.is_some_and(|grant| grant.fence == fence);
         let holds = holds && head.ticket == ticket && !self.is_left(head);
-        let line = self.tables.queues.get(queue).into_iter().flat_map(|record| &record.line);
+        let line = self.tables.queues.get(queue).into_iter().flat_map(|record| record.line.iter());
         let mut behind = line.skip(1).map(|ticket| TicketKey { ticket: *ticket, ..head });
         holds && behind.all(|key| self.is_left(key))
     }

@@ -8,8 +8,10 @@
 //! are of whole records.
 
 mod body;
+mod bounds;
 mod cell;
 mod page;
+mod slab;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tree;

@@ -4,36 +4,31 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
 
 use super::body::{Body, BodyReader, Extent};
+use super::bounds::LowerBound;
 use super::cell::{self, BodyRef, Cell, common_len};
+use super::slab::{Cells, SPARE_BYTES};
 use crate::machine::encoding::{ShortBytes, decode_borrowed, encode};
 
 /// Records of a page: a lookup passes half of them. Few in the machine's own tests, so that they split pages.
-const RECORDS_MAX: usize = if cfg!(test) { 4 } else { 64 };
+const RECORDS_MAX: u32 = if cfg!(test) { 4 } else { 64 };
 /// Bytes of its cells: a write copies them.
 const CELL_BYTES_MAX: usize = 4 << 10;
 /// Bytes of its bodies: they are read and written together.
 const BODY_BYTES_MAX: usize = 16 << 10;
-/// Room to grow that a page gets when it changes, and gives up at the next save point.
-const SPARE_BYTES: usize = 256;
 const CACHE_LINE_BYTES: usize = 64;
-
-/// The least key that a page may hold. Inline, since behind a pointer each step of a search would miss the cache.
-pub(super) type LowerBound = SmallVec<[u8; 31]>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Page {
-    /// Shared with the copy of the page that a save point makes.
-    cells: Arc<Vec<u8>>,
+    pub(super) cells: Cells,
     /// Bodies that came after the last save point.
     slots: Vec<Option<Arc<[u8]>>>,
     /// Where the other bodies are.
     extent: Option<Extent>,
     /// Whether the extent is this very page, and not an earlier version.
     is_saved: bool,
-    pub(super) len: usize,
+    pub(super) len: u32,
     body_bytes: usize,
     /// The hash of its records, until they change.
     pub(super) hash: OnceLock<u64>,
@@ -43,7 +38,7 @@ pub(super) struct Page {
 #[derive(Serialize, Deserialize)]
 struct Head<'a> {
     hash: u64,
-    len: usize,
+    len: u32,
     body_bytes: usize,
     #[serde(with = "serde_bytes")]
     low: &'a [u8],
@@ -64,7 +59,21 @@ struct Position<'a> {
     found: Option<Cell<'a>>,
 }
 
+/// Brings the counters of these into the cache. A copy raises them, and atomic writes wait for memory one after the
+/// other, whereas these reads overlap.
+pub(super) fn prefetch_counts<'a, T: ?Sized + 'a>(shared: impl Iterator<Item = &'a Arc<T>>) {
+    std::hint::black_box(shared.fold(0, |all, one| all | Arc::strong_count(one)));
+}
+
 impl Page {
+    /// The page to change; copied first where somebody holds it still.
+    pub(super) fn make_mut(page: &mut Arc<Self>) -> &mut Self {
+        if Arc::strong_count(page) > 1 {
+            prefetch_counts(page.slots.iter().flatten());
+        }
+        Arc::make_mut(page)
+    }
+
     fn seek(&self, key: &[u8]) -> Position<'_> {
         let (cells, mut at, mut shared) = (&self.cells[..], 0, 0);
         // A cell says where the next begins, so a cold page would arrive line by line. These loads overlap.
@@ -126,7 +135,7 @@ impl Page {
             self.body_bytes += body.len();
         }
         self.splice(at..end, &cell::encode(shared, &key[shared..], facts, place));
-        self.len += usize::from(old_facts.is_none());
+        self.len += u32::from(old_facts.is_none());
         old_facts
     }
 
@@ -152,24 +161,7 @@ impl Page {
     }
 
     fn splice(&mut self, range: Range<usize>, new: &[u8]) {
-        let len = self.cells.len() - range.len() + new.len();
-        match Arc::get_mut(&mut self.cells) {
-            Some(cells) if range.len() == new.len() => cells[range].copy_from_slice(new),
-            Some(cells) if len <= cells.capacity() => {
-                let rest = range.end..cells.len();
-                cells.resize(len.max(rest.end), 0);
-                cells.copy_within(rest, range.start + new.len());
-                cells[range.start..][..new.len()].copy_from_slice(new);
-                cells.truncate(len);
-            }
-            _ => {
-                let mut cells = Vec::with_capacity(len + SPARE_BYTES);
-                for part in [&self.cells[..range.start], new, &self.cells[range.end..]] {
-                    cells.extend_from_slice(part);
-                }
-                self.cells = cells.into();
-            }
-        }
+        self.cells.splice(range, new);
         self.is_saved = false;
         self.hash.take();
     }
@@ -230,6 +222,12 @@ impl Page {
         self.extent.as_ref().filter(|_| self.is_saved)
     }
 
+    /// The same page, whose cells are elsewhere in memory.
+    pub(super) fn with_cells(&self, cells: Cells) -> Self {
+        let (slots, extent, hash) = (self.slots.clone(), self.extent.clone(), self.hash.clone());
+        Self { cells, slots, extent, hash, ..*self }
+    }
+
     /// About what it takes on disk.
     pub(super) fn bytes(&self) -> usize {
         self.cells.len() + self.body_bytes
@@ -254,8 +252,11 @@ impl Page {
             bodies.extend_from_slice(reader.read(&self.body(body)));
         }
         let page = builder.finish();
-        let cells =
-            if self.is_saved && page.cells == self.cells { self.cells.clone() } else { page.cells };
+        let cells = if self.cells.slab().is_some() && *page.cells == *self.cells {
+            self.cells.clone()
+        } else {
+            page.cells
+        };
         let head = Head { hash, len: self.len, body_bytes: self.body_bytes, low, cells: &cells };
         let extent = Some(append(&encode(&head), &bodies)?);
         Ok(Self { cells, extent, is_saved: true, hash: hash.into(), ..page })
@@ -264,7 +265,7 @@ impl Page {
     /// What [`Page::write`] wrote, with its lower bound.
     pub(super) fn read(head: &[u8], extent: Extent) -> Option<(LowerBound, Self)> {
         let Head { hash, len, body_bytes, low, cells } = decode_borrowed(head)?;
-        let (cells, extent, hash) = (cells.to_vec().into(), Some(extent), hash.into());
+        let (cells, extent, hash) = (Cells::Own(cells.to_vec()), Some(extent), hash.into());
         Some((
             low.into(),
             Self { cells, slots: Vec::new(), extent, is_saved: true, len, body_bytes, hash },
@@ -349,6 +350,6 @@ impl Builder {
 
     fn finish(self) -> Page {
         // A copy, since an allocator need not give back what is merely shrunk.
-        Page { cells: self.cells[..].to_vec().into(), ..self.page }
+        Page { cells: Cells::Own(self.cells[..].to_vec()), ..self.page }
     }
 }

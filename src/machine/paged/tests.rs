@@ -150,3 +150,23 @@ fn r5_a_save_point_writes_what_changed_and_only_newer_bodies_stay_in_memory() {
     assert_eq!(in_memory(&tree.write(1, &mut file).unwrap()), 0);
     assert_eq!(file.pages.lock().unwrap().len(), pages + 1);
 }
+
+#[test]
+fn r5_slabs_keep_little_more_than_their_pages_however_those_change() {
+    let (mut tree, mut file) = (empty(), Arc::<FakeFile>::default());
+    let put = |tree: &mut Tree, key: u32| drop(tree.put(&key.to_be_bytes(), b"facts", None));
+    (0..2_000).for_each(|key| put(&mut tree, key));
+    for round in 0..100 {
+        (0..20).for_each(|nth| put(&mut tree, (round * 20 + nth) * 7_919 % 2_000));
+        let before = tree.clone();
+        let saved = before.write(1, &mut file).unwrap();
+        evict(&mut tree, &before, &saved);
+        let (cells, slabs) = tree.cell_and_slab_bytes();
+        assert!(
+            (cells * 9 / 10..cells * 8 / 7).contains(&slabs),
+            "{slabs} for {cells}, round {round}"
+        );
+    }
+    let (cells, slabs) = reopened(&tree, &file).cell_and_slab_bytes();
+    assert!((cells - slab::SLAB_BYTES..=cells).contains(&slabs), "{slabs} for {cells}");
+}

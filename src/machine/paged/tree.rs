@@ -9,19 +9,64 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::body::{Body, BodyReader, Extent, Location};
-use super::page::{LowerBound, Page};
+use super::bounds::{Bounds, LowerBound, PAGES_MAX};
+use super::page::{Page, prefetch_counts};
+use super::slab::{self, Cells, SLAB_BYTES};
 use crate::machine::digest;
 use crate::machine::encoding::ShortBytes;
-
-/// Pages of a branch; few in the machine's own tests.
-const PAGES_MAX: usize = if cfg!(test) { 4 } else { 128 };
 
 /// A record as snapshots have it: key and value.
 pub(super) type Record = (Vec<u8>, Vec<u8>);
 /// Makes it of the table's tag and a packed key, facts and body.
 pub(super) type ToRecord = fn(u8, &[u8], &[u8], &[u8]) -> Record;
-/// Pages with their lower bounds.
-type Branch = Vec<(LowerBound, Arc<Page>)>;
+
+/// Neighbouring pages. Their bounds are apart, since those change far more seldom and are then not copied.
+#[derive(Clone, Debug)]
+struct Branch {
+    bounds: Arc<Bounds>,
+    pages: Arc<Vec<Arc<Page>>>,
+}
+
+impl Branch {
+    fn new(bounds: Bounds, pages: Vec<Arc<Page>>) -> Self {
+        Self { bounds: Arc::new(bounds), pages: Arc::new(pages) }
+    }
+
+    fn low(&self) -> &LowerBound {
+        &self.bounds.lows()[0]
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&LowerBound, &Arc<Page>)> {
+        self.bounds.lows().iter().zip(self.pages.iter())
+    }
+
+    /// The list to change; copied first where somebody holds it still.
+    fn pages_mut(&mut self) -> &mut Vec<Arc<Page>> {
+        if Arc::strong_count(&self.pages) > 1 {
+            prefetch_counts(self.pages.iter());
+        }
+        Arc::make_mut(&mut self.pages)
+    }
+
+    /// Keeps the lower half, and returns the upper one.
+    fn split(&mut self) -> Self {
+        let half = self.pages.len() / 2;
+        let [lower, upper] = self.bounds.split_at(half);
+        let upper = Self::new(upper, self.pages[half..].to_vec());
+        *self = Self::new(lower, self.pages[..half].to_vec());
+        upper
+    }
+}
+
+/// The number of a branch, and of a page there.
+type Place = (usize, usize);
+
+/// Pages that wait for a slab.
+#[derive(Default)]
+struct Loose {
+    pages: Vec<Place>,
+    bytes: usize,
+}
 
 /// A file that pages are written to.
 pub(crate) trait PageSink {
@@ -33,18 +78,17 @@ pub(crate) trait PageSink {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
-    branches: Arc<Vec<Arc<Branch>>>,
-    /// Those of each branch's first page, side by side for the search.
-    bounds: Arc<Vec<LowerBound>>,
+    branches: Arc<Vec<Branch>>,
+    /// Those of each branch's first page.
+    bounds: Arc<Bounds>,
     len: u64,
     to_record: ToRecord,
 }
 
 impl Tree {
     pub(super) fn new(to_record: ToRecord) -> Self {
-        let first = vec![(LowerBound::new(), Arc::default())];
-        let bounds = Arc::new(vec![LowerBound::new()]);
-        Self { branches: Arc::new(vec![Arc::new(first)]), bounds, len: 0, to_record }
+        let first = Branch::new(Bounds::new(vec![LowerBound::new()]), vec![Arc::default()]);
+        Self { bounds: first.bounds.clone(), branches: Arc::new(vec![first]), len: 0, to_record }
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -52,17 +96,17 @@ impl Tree {
     }
 
     /// The branch that a key belongs to, and the page there.
-    fn locate(&self, key: &[u8]) -> (usize, usize) {
-        let branch = self.bounds.partition_point(|low| **low <= *key) - 1;
-        (branch, self.branches[branch].partition_point(|(low, _)| **low <= *key) - 1)
+    fn locate(&self, key: &[u8]) -> Place {
+        let branch = self.bounds.locate(key);
+        (branch, self.branches[branch].bounds.locate(key))
     }
 
     fn page_of(&self, key: &[u8]) -> &Arc<Page> {
         let (branch, page) = self.locate(key);
-        &self.branches[branch][page].1
+        &self.branches[branch].pages[page]
     }
 
-    fn pages(&self) -> impl Iterator<Item = &(LowerBound, Arc<Page>)> {
+    fn pages(&self) -> impl Iterator<Item = (&LowerBound, &Arc<Page>)> {
         self.branches.iter().flat_map(|branch| branch.iter())
     }
 
@@ -84,8 +128,9 @@ impl Tree {
     /// The page of a key, and those after it.
     fn pages_from(&self, key: &[u8]) -> (&Page, impl Iterator<Item = &Page> + use<'_>) {
         let (at, page) = self.locate(key);
-        let later = self.branches[at..].iter().flat_map(|branch| branch.iter()).skip(page + 1);
-        (&self.branches[at][page].1, later.map(|(_, page)| &**page))
+        let later =
+            self.branches[at..].iter().flat_map(|branch| branch.pages.iter()).skip(page + 1);
+        (&self.branches[at].pages[page], later.map(|page| &**page))
     }
 
     /// See [`Page::put`].
@@ -97,21 +142,21 @@ impl Tree {
     ) -> Option<ShortBytes> {
         let (at, mut page) = self.locate(key);
         let branches = Arc::make_mut(&mut self.branches);
-        let branch = Arc::make_mut(&mut branches[at]);
-        let old = Arc::make_mut(&mut branch[page].1).put(key, facts, body);
+        let branch = &mut branches[at];
+        let old = Page::make_mut(&mut branch.pages_mut()[page]).put(key, facts, body);
         self.len += u64::from(old.is_none());
         // Only the half with this record can still be too large.
-        while branch[page].1.is_too_large() {
-            let (low, upper) = Arc::make_mut(&mut branch[page].1).split();
+        while branch.pages[page].is_too_large() {
+            let (low, upper) = Page::make_mut(&mut branch.pages_mut()[page]).split();
             let is_upper = *low <= *key;
-            branch.insert(page + 1, (low, Arc::new(upper)));
+            Arc::make_mut(&mut branch.bounds).insert(page + 1, low);
+            branch.pages_mut().insert(page + 1, Arc::new(upper));
             page += usize::from(is_upper);
         }
-        if branch.len() > PAGES_MAX {
-            let upper = branch.split_off(branch.len() / 2);
-            branch.shrink_to_fit();
-            Arc::make_mut(&mut self.bounds).insert(at + 1, upper[0].0.clone());
-            branches.insert(at + 1, Arc::new(upper));
+        if branch.pages.len() > PAGES_MAX {
+            let upper = branch.split();
+            Arc::make_mut(&mut self.bounds).insert(at + 1, upper.low().clone());
+            branches.insert(at + 1, upper);
         }
         old
     }
@@ -120,18 +165,19 @@ impl Tree {
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<ShortBytes> {
         let (at, page) = self.locate(key);
         // Looked up first, so that removing what is absent copies nothing.
-        self.branches[at][page].1.get(key)?;
+        self.branches[at].pages[page].get(key)?;
         let branches = Arc::make_mut(&mut self.branches);
-        let branch = Arc::make_mut(&mut branches[at]);
-        let old = Arc::make_mut(&mut branch[page].1).remove(key);
+        let branch = &mut branches[at];
+        let old = Page::make_mut(&mut branch.pages_mut()[page]).remove(key);
         self.len -= 1;
-        if branch[page].1.len == 0 && (at, page) != (0, 0) {
-            branch.remove(page);
-            if branch.is_empty() {
+        if branch.pages[page].len == 0 && (at, page) != (0, 0) {
+            branch.pages_mut().remove(page);
+            Arc::make_mut(&mut branch.bounds).remove(page);
+            if branch.pages.is_empty() {
                 branches.remove(at);
                 Arc::make_mut(&mut self.bounds).remove(at);
             } else if page == 0 {
-                Arc::make_mut(&mut self.bounds)[at] = branch[0].0.clone();
+                Arc::make_mut(&mut self.bounds).set(at, branch.low().clone());
             }
         }
         old
@@ -194,46 +240,101 @@ impl Tree {
         self.pages().map(|(_, page)| page.bytes() as u64).sum()
     }
 
-    /// Writes the pages that `sink` lacks. Returns the same tree with all bodies there.
+    /// Writes the pages that `sink` lacks. Returns the same tree with all bodies there, and its cells in slabs.
     pub(crate) fn write<S: PageSink>(&self, tag: u8, sink: &mut S) -> Result<Self, S::Error> {
-        let mut saved = self.clone();
-        for (branch, copy) in self.branches.iter().zip(Arc::make_mut(&mut saved.branches)) {
-            for (at, (low, page)) in branch.iter().enumerate() {
+        let cells = || self.pages().map(|(_, page)| &page.cells);
+        let changed = cells().filter(|cells| cells.slab().is_none()).map(|cells| cells.len()).sum();
+        let wasteful = slab::wasteful(cells(), changed);
+        let (mut saved, mut loose) = (self.clone(), Loose::default());
+        for (at, branch) in self.branches.iter().enumerate() {
+            for (nth, (low, page)) in branch.iter().enumerate() {
                 if !page.saved_at().is_some_and(|extent| sink.has(extent)) {
                     let written = page.write(low, self.hash_of(tag, page), |head, bodies| {
                         sink.append(head, bodies)
                     })?;
-                    Arc::make_mut(copy)[at].1 = Arc::new(written);
+                    saved.set_page((at, nth), written);
+                }
+                let slab = saved.branches[at].pages[nth].cells.slab();
+                if slab.is_none_or(|slab| wasteful.contains(&slab)) {
+                    saved.gather((at, nth), &mut loose);
                 }
             }
         }
+        // Too few for a slab, and they must not keep those that they are in.
+        for (at, nth) in loose.pages {
+            let page = &saved.branches[at].pages[nth];
+            if page.cells.slab().is_some() {
+                saved.set_page((at, nth), page.with_cells(Cells::Own(page.cells.to_vec())));
+            }
+        }
         Ok(saved)
+    }
+
+    fn set_page(&mut self, (at, nth): Place, page: Page) {
+        Arc::make_mut(&mut self.branches)[at].pages_mut()[nth] = Arc::new(page);
+    }
+
+    /// Adds a page to those that wait for a slab, and makes one of them once they are enough.
+    fn gather(&mut self, (at, nth): Place, loose: &mut Loose) {
+        loose.pages.push((at, nth));
+        loose.bytes += self.branches[at].pages[nth].cells.len();
+        if loose.bytes < SLAB_BYTES {
+            return;
+        }
+        let places = std::mem::take(loose).pages;
+        let cells: Vec<_> =
+            places.iter().map(|(at, nth)| &self.branches[*at].pages[*nth].cells).collect();
+        for (cells, (at, nth)) in slab::pack(&cells).into_iter().zip(places) {
+            self.set_page((at, nth), self.branches[at].pages[nth].with_cells(cells));
+        }
+    }
+
+    /// Bytes of its cells, and of the slabs that they keep.
+    #[cfg(test)]
+    pub(super) fn cell_and_slab_bytes(&self) -> (usize, usize) {
+        let cells = || self.pages().map(|(_, page)| &page.cells);
+        let slabs: BTreeMap<_, _> =
+            cells().map(|cells| (cells.slab(), cells.slab_bytes())).collect();
+        (cells().map(|cells| cells.len()).sum(), slabs.values().sum())
     }
 
     /// Of a tree that [`Tree::write`] returned: each branch's lower bound, and where its pages are.
     pub(crate) fn directory(&self) -> impl Iterator<Item = (&[u8], Vec<Location>)> {
         let location = |page: &Page| page.saved_at().expect("all pages were just written").at;
         self.branches.iter().map(move |branch| {
-            (&*branch[0].0, branch.iter().map(|(_, page)| location(page)).collect())
+            (&**branch.low(), branch.pages.iter().map(|page| location(page)).collect())
         })
     }
 
     /// Takes the next branch of a directory, as the heads of its pages. `None` if they are not that.
     pub(crate) fn load_branch(&mut self, heads: Vec<(Vec<u8>, Extent)>) -> Option<()> {
-        let mut branch = Branch::with_capacity(heads.len());
+        let (mut lows, mut pages) =
+            (Vec::with_capacity(heads.len()), Vec::with_capacity(heads.len()));
         for (head, extent) in heads {
             let (low, page) = Page::read(&head, extent)?;
-            self.len += page.len as u64;
-            branch.push((low, Arc::new(page)));
+            self.len += u64::from(page.len);
+            lows.push(low);
+            pages.push(Arc::new(page));
         }
-        let (branches, bounds) =
-            (Arc::make_mut(&mut self.branches), Arc::make_mut(&mut self.bounds));
-        if branch.first()?.0.is_empty() {
-            branches.clear();
-            bounds.clear();
+        let (low, branches) = (lows.first()?.clone(), Arc::make_mut(&mut self.branches));
+        match low.is_empty() {
+            true => {
+                branches.clear();
+                self.bounds = Arc::new(Bounds::new(vec![low]));
+            }
+            false => Arc::make_mut(&mut self.bounds).insert(branches.len(), low),
         }
-        bounds.push(branch[0].0.clone());
-        branches.push(Arc::new(branch));
+        branches.push(Branch::new(Bounds::new(lows), pages));
+        // What the branches before it have left without a slab is at their end.
+        let places = self.branches.iter().enumerate().rev().flat_map(|(at, branch)| {
+            branch.pages.iter().enumerate().rev().map(move |(nth, page)| (at, nth, page))
+        });
+        let places = places.take_while(|(.., page)| page.cells.slab().is_none());
+        let mut loose = Loose::default();
+        for (at, nth) in places.map(|(at, nth, _)| (at, nth)).collect::<Vec<_>>().into_iter().rev()
+        {
+            self.gather((at, nth), &mut loose);
+        }
         Some(())
     }
 
@@ -241,10 +342,11 @@ impl Tree {
     /// of this tree. Applies wait meanwhile, so it does one branch, that of `from`, and returns where to go on.
     pub(crate) fn evict(&mut self, before: &Self, saved: &Self, from: &[u8]) -> Option<Arc<[u8]>> {
         let (at, then) = (self.locate(from).0, saved.locate(from).0);
-        if !Arc::ptr_eq(&self.branches[at], &saved.branches[then]) {
-            for (low, page) in Arc::make_mut(&mut Arc::make_mut(&mut self.branches)[at]) {
+        if !Arc::ptr_eq(&self.branches[at].pages, &saved.branches[then].pages) {
+            let Branch { bounds, pages } = &mut Arc::make_mut(&mut self.branches)[at];
+            for (low, page) in bounds.lows().iter().zip(Arc::make_mut(pages)) {
                 let (branch, nth) = before.locate(low);
-                let (old, new) = (&before.branches[branch][nth].1, &saved.branches[branch][nth].1);
+                let [old, new] = [before, saved].map(|tree| &tree.branches[branch].pages[nth]);
                 if Arc::ptr_eq(page, old) {
                     *page = new.clone();
                 } else if !Arc::ptr_eq(old, new)
@@ -254,6 +356,6 @@ impl Tree {
                 }
             }
         }
-        self.bounds.get(at + 1).map(|next| next[..].into())
+        self.bounds.lows().get(at + 1).map(|next| next[..].into())
     }
 }
