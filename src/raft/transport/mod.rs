@@ -2,6 +2,7 @@
 
 pub(crate) mod append_routes;
 pub(crate) mod append_stream;
+pub(crate) mod commit_notice;
 pub(crate) mod frames;
 pub(crate) mod peers;
 pub(crate) mod raft_network;

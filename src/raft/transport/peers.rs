@@ -16,6 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
+use super::commit_notice::Askers;
 use super::frames::Notes;
 use super::request_error::RequestError;
 use super::secret::Secret;
@@ -196,6 +197,8 @@ pub(crate) struct Peers {
     pub(crate) levels: Levels,
     /// Who of the members answers, and what the group stands.
     pub(crate) liveness: Liveness,
+    /// Who of them has somebody waiting for commits.
+    pub(crate) askers: Askers,
     /// When a checked message of each peer last came. A plain mutex: held for a map access.
     heard: Mutex<HashMap<NodeId, BootInstant>>,
     /// Where each peer is, as the membership or the peer itself said last.
@@ -233,6 +236,7 @@ impl Peers {
             clock,
             levels,
             liveness: Liveness::default(),
+            askers: Askers::default(),
             heard: Mutex::default(),
             book: Mutex::default(),
             address,

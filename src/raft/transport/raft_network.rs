@@ -121,6 +121,11 @@ impl Link {
         self.peers.call(lane, (self.target, &address), path, question, within).await
     }
 
+    /// Whether the peer is to hear of each commit at once.
+    pub(super) fn awaits_commits(&self) -> bool {
+        self.peers.askers.has_asked_lately(self.target)
+    }
+
     /// Sends log entries on the connection that is kept for them, where there is one.
     pub(super) async fn send(&mut self, entries: &Append) -> Option<Sent> {
         if self.lane != TrafficClass::Append {

@@ -4,7 +4,8 @@
 //! Problem: after each commit a leader tells its followers how far they may apply, in an append without
 //! entries. If every append waited for the answer to the one before, the entries of the next commit would lie
 //! behind one that nobody needs. Idea: an append with entries does not wait for those without. Of those with
-//! entries one is under way at a time, for what is proposed meanwhile goes together in the next.
+//! entries one is under way at a time, for what is proposed meanwhile goes together in the next. One without
+//! may [wait for them](super::commit_notice) and be left out: openraft takes an answer for all that came before.
 
 use std::collections::VecDeque;
 
@@ -16,6 +17,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendRe
 use tokio::time::{Instant, timeout_at};
 
 use super::append_stream::Sent;
+use super::commit_notice::Cadence;
 use super::peers::CallError;
 use super::raft_network::Link;
 use crate::raft::timeline::{self, Stage};
@@ -34,7 +36,15 @@ pub(super) fn replicate<'a, S>(link: &'a mut Link, requests: S) -> BoxStream<'a,
 where
     S: Stream<Item = Request> + Send + Unpin + 'a,
 {
-    let way = Way { link, requests, waiting: VecDeque::new(), is_over: false };
+    // Its end may be met while a notice waits, and is then asked for again.
+    let requests = requests.fuse();
+    let way = Way {
+        link,
+        requests,
+        waiting: VecDeque::new(),
+        cadence: Cadence::default(),
+        is_over: false,
+    };
     unfold(way, |mut way| async move { Some((way.next().await?, way)) }).boxed()
 }
 
@@ -50,6 +60,7 @@ struct Way<'a, S> {
     requests: S,
     /// In the order they came.
     waiting: VecDeque<Waiting>,
+    cadence: Cadence,
     /// No more requests are taken.
     is_over: bool,
 }
@@ -86,6 +97,8 @@ impl<S: Stream<Item = Request> + Send + Unpin> Way<'_, S> {
             };
             match next {
                 Some(request) => {
+                    let is_awaited = request.entries.is_empty() && self.link.awaits_commits();
+                    let request = self.cadence.pick(request, &mut self.requests, is_awaited).await;
                     timeline::pass(Stage::Sent, request.entries.last().map(|entry| entry.log_id));
                     let sent = self.link.send(&request).await;
                     self.waiting.push_back(Waiting { request, sent });

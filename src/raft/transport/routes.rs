@@ -88,6 +88,7 @@ async fn read_index(State(inner): State<Arc<NodeState>>, body: Bytes) -> RpcResu
     if asked.member.role() != Role::Leader {
         has_room(&asked.member)?;
     }
+    asked.member.peers.askers.note(asked.from.from);
     let response = own_read_index(&asked.member).await;
     Ok(answer(&asked.member, &asked.from, &response))
 }
@@ -105,6 +106,7 @@ async fn forward(
         let why = format!("a batch of node {} came from another", batch.client.node);
         return Err(Refusal::Malformed { why });
     }
+    asked.member.peers.askers.note(asked.from.from);
     batch.stamp_ms = asked.member.stamp_ms();
     if let Some(age) =
         asked.member.peers.clocks.since(&asked.from, headers.get(renewal_age::HEADER))
