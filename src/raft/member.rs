@@ -274,6 +274,12 @@ impl Member {
         }
     }
 
+    /// Has a snapshot built, unless one is under way. `false` once Raft has stopped.
+    pub(crate) async fn begin_snapshot(&self) -> bool {
+        self.state.demand_snapshot();
+        self.raft.trigger().snapshot().await.is_ok()
+    }
+
     /// Where the next snapshot that comes in is written.
     pub(crate) fn incoming_snapshot(&self) -> std::io::Result<PathBuf> {
         std::fs::create_dir_all(&self.incoming)?;

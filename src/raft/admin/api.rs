@@ -350,7 +350,7 @@ async fn snapshot(State(inner): State<Arc<NodeState>>) -> Result<Json<SnapshotAn
         }
         if asked.is_none_or(|asked| now - asked > SNAPSHOT_AGAIN) {
             asked = Some(now);
-            if member.raft.trigger().snapshot().await.is_err() {
+            if !member.begin_snapshot().await {
                 return Err(member.no_quorum().into());
             }
         }

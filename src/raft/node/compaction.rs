@@ -127,7 +127,7 @@ pub(crate) async fn watch(member: Arc<Member>, bound: u64) {
     let purged = || member.log.last_purged().map_or(0, |purged| purged.index);
     let folded = member.state.snapshot().map_or(0, |(folded, _)| folded);
     if bound == 0 {
-        if purged() > folded && member.raft.trigger().snapshot().await.is_err() {
+        if purged() > folded && !member.begin_snapshot().await {
             tracing::debug!("Raft ended before it built the snapshot that is missing");
         }
         return;
@@ -138,15 +138,14 @@ pub(crate) async fn watch(member: Arc<Member>, bound: u64) {
         let (last, appended) = member.log.appended();
         let found = Found { last, appended, purged: purged(), snapshot: member.state.snapshot() };
         let todo = plan.look(found, member.clock.now());
-        let trigger = member.raft.trigger();
         if let Some(upto) = todo.purge
-            && trigger.purge_log(upto).await.is_err()
+            && member.raft.trigger().purge_log(upto).await.is_err()
         {
             return; // Raft has ended.
         }
         if todo.build && !member.disk.is_short() {
             tracing::debug!(last, appended, "building a snapshot for the log's bytes");
-            if trigger.snapshot().await.is_err() {
+            if !member.begin_snapshot().await {
                 return;
             }
         }

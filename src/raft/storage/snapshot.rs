@@ -11,7 +11,7 @@
 use std::fs::File;
 use std::io::{BufReader, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{fs, io};
 
 use parking_lot::Mutex;
@@ -31,6 +31,11 @@ pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, 
 /// The longest head: a membership of a few dozen nodes and room.
 const HEAD_BYTES_MAX: usize = 1 << 20;
 
+/// Above this, a snapshot is not built for a number of entries alone.
+const LARGE_BYTES: u64 = 64 << 20;
+/// It takes log of this part of its size, so that the writing stays in proportion to what changed.
+const LOG_PART: u64 = 16;
+
 /// The snapshots of a data directory.
 #[derive(Debug)]
 pub(crate) struct Snapshots {
@@ -39,6 +44,10 @@ pub(crate) struct Snapshots {
     current: Mutex<Option<Snapshot>>,
     /// How many bytes there were of one that could not be written to its end; 0 after one that was.
     half: AtomicU64,
+    /// Bytes of log that this process has applied since it last began one.
+    log_bytes: AtomicU64,
+    /// Whether the next one is to be built whatever it costs.
+    is_demanded: AtomicBool,
 }
 
 impl Snapshots {
@@ -74,7 +83,30 @@ impl Snapshots {
                 }
             }
         }
-        Ok(Self { dir, current: Mutex::new(current), half: AtomicU64::new(0) })
+        let (half, log_bytes, is_demanded) = Default::default();
+        Ok(Self { dir, current: Mutex::new(current), half, log_bytes, is_demanded })
+    }
+
+    /// Counts an entry that was applied.
+    pub(crate) fn count(&self, bytes: u64) {
+        self.log_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// The next one is not refused for being large.
+    pub(crate) fn demand(&self) {
+        self.is_demanded.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether one is to be built now that Raft has counted enough entries. If so, the count of bytes begins anew.
+    pub(crate) fn take_turn(&self) -> bool {
+        let last = self.current().map_or(0, |current| current.snapshot.bytes);
+        let is_due = self.is_demanded.swap(false, Ordering::Relaxed)
+            || last <= LARGE_BYTES
+            || self.log_bytes.load(Ordering::Relaxed) >= last / LOG_PART;
+        if is_due {
+            self.log_bytes.store(0, Ordering::Relaxed);
+        }
+        is_due
     }
 
     /// The newest.
@@ -279,5 +311,26 @@ impl<T: Read> Read for Summed<T> {
         let read = self.inner.read(buffer)?;
         self.crc = crc32c::crc32c_append(self.crc, &buffer[..read]);
         Ok(read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn r5_a_large_snapshot_waits_for_log_in_proportion_unless_it_is_demanded() {
+        let root = tempfile::tempdir().unwrap();
+        let snapshots = Snapshots::open(root.path()).unwrap();
+        snapshots.build(&SnapshotMeta::default(), &Machine::default().freeze()).unwrap();
+        assert!(snapshots.take_turn(), "a small one goes by entries alone");
+        let bytes = 10 * LARGE_BYTES;
+        snapshots.current.lock().as_mut().unwrap().snapshot.bytes = bytes;
+        snapshots.count(bytes / LOG_PART - 1);
+        assert!(!snapshots.take_turn());
+        snapshots.count(1);
+        assert!(snapshots.take_turn() && !snapshots.take_turn());
+        snapshots.demand();
+        assert!(snapshots.take_turn() && !snapshots.take_turn());
     }
 }

@@ -285,6 +285,11 @@ impl StateStore {
         Some((current.meta.last_log_id?.index, current.snapshot.bytes))
     }
 
+    /// The next snapshot that Raft asks for is built however little has changed.
+    pub(crate) fn demand_snapshot(&self) {
+        self.shared.snapshots.demand();
+    }
+
     /// The state without the store.
     pub(crate) fn memory(&self) -> Memory {
         Memory(self.shared.replica.clone())
@@ -419,8 +424,9 @@ impl StateStore {
 
     /// Counts what was applied, and asks for a save point when it is enough.
     fn count(&self, replica: &mut Replica, bytes: usize) {
-        let before = replica.bytes_since_cut;
-        replica.bytes_since_cut = before.saturating_add(bytes as u64 + 64);
+        let (before, bytes) = (replica.bytes_since_cut, bytes as u64 + 64);
+        self.shared.snapshots.count(bytes);
+        replica.bytes_since_cut = before.saturating_add(bytes);
         if before < self.shared.cut_bytes && replica.bytes_since_cut >= self.shared.cut_bytes {
             self.ask(Ask(None));
         }
@@ -484,7 +490,10 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Builder> {
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+        if !self.shared.snapshots.take_turn() && !force {
+            return None;
+        }
         Some(self.get_snapshot_builder().await)
     }
 
