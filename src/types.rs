@@ -219,6 +219,16 @@ impl ChatKey {
         self
     }
 
+    /// As `to_string`, in one allocation.
+    pub(crate) fn canonical(&self) -> String {
+        canonical(&self.channel, &self.chat, self.participant.as_deref())
+    }
+
+    /// The same without the participant.
+    pub(crate) fn room(&self) -> String {
+        canonical(&self.channel, &self.chat, None)
+    }
+
     /// Checks the parts and the length of the canonical string.
     pub fn check(&self) -> Result<(), NameError> {
         for (what, part) in [("channel", &self.channel), ("chat", &self.chat)] {
@@ -239,14 +249,21 @@ impl ChatKey {
     }
 }
 
+/// The canonical string of these parts.
+fn canonical(channel: &str, chat: &str, participant: Option<&str>) -> String {
+    let mut text =
+        String::with_capacity(channel.len() + chat.len() + participant.map_or(0, str::len) + 2);
+    text.extend(utf8_percent_encode(channel, PART));
+    for part in std::iter::once(chat).chain(participant) {
+        text.push(':');
+        text.extend(utf8_percent_encode(part, PART));
+    }
+    text
+}
+
 impl fmt::Display for ChatKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        utf8_percent_encode(&self.channel, PART).try_for_each(|piece| f.write_str(piece))?;
-        for part in std::iter::once(&self.chat).chain(&self.participant) {
-            f.write_str(":")?;
-            utf8_percent_encode(part, PART).try_for_each(|piece| f.write_str(piece))?;
-        }
-        Ok(())
+        f.write_str(&self.canonical())
     }
 }
 
@@ -279,7 +296,7 @@ impl TryFrom<String> for ChatKey {
 
 impl From<ChatKey> for String {
     fn from(key: ChatKey) -> String {
-        key.to_string()
+        key.canonical()
     }
 }
 

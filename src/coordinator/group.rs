@@ -155,7 +155,7 @@ impl Coordinator for GroupCoordinator {
     }
 
     async fn take_ticket(&self, key: &ChatKey) -> Result<Ticket, CoordinationError> {
-        let queue = self.shared.queue(QueueKind::Turn, key.to_string());
+        let queue = self.shared.queue(QueueKind::Turn, key.canonical());
         let deadline = self.shared.until_patience_ends();
         match self.shared.take(queue, false, deadline).await? {
             Some(place) => Ok(Ticket::new(key.clone(), place)),
@@ -174,8 +174,8 @@ impl Coordinator for GroupCoordinator {
         let granted = tokio::select! {
             biased;
             granted = place.granted() => {
-                let key = place.queue.name.clone();
-                granted.map_err(|reason| CoordinationError::LeaseLost { key, reason })?
+                let key = || place.queue.name.clone();
+                granted.map_err(|reason| CoordinationError::LeaseLost { key: key(), reason })?
             }
             () = self.shared.clock.sleep_until(until) => {
                 return Err(self.shared.unavailable(&place.queue, place.since).await);

@@ -14,9 +14,9 @@
 //!   lost to whoever acts under it before the next grant of its ticket is handed out.
 //! * The machine is a level: [`Session::resync`] makes up for every effect that was missed.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -101,7 +101,7 @@ impl Session {
     ) -> (Self, mpsc::UnboundedReceiver<Returned>, mpsc::UnboundedReceiver<QueueKey>) {
         let (orphans, found) = mpsc::unbounded_channel();
         let (sticks, stranded) = StickyTurns::new(how);
-        let (known, taking) = (HashMap::new(), HashMap::new());
+        let (known, taking) = (HashMap::default(), HashMap::default());
         let places = Mutex::new(Places { known, taking, sticks });
         (Self { lease, group, places, journaled, orphans }, found, stranded)
     }

@@ -20,11 +20,12 @@
 //! * 10: once a release is on its way the turn is dead here. Local messages that waited for it take
 //!   tickets, in their order, before any later message of the chat does.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use foldhash::HashMap;
 use tokio::sync::mpsc;
 
 use super::lease::Returned;
@@ -145,7 +146,7 @@ struct Recall {
 impl StickyTurns {
     pub(crate) fn new(how: Option<Sticky>) -> (Self, mpsc::UnboundedReceiver<QueueKey>) {
         let (stranded, found) = mpsc::unbounded_channel();
-        let (held, idle, called) = (HashMap::new(), BTreeMap::new(), HashMap::new());
+        let (held, idle, called) = (HashMap::default(), BTreeMap::new(), HashMap::default());
         (Self { how, held, idle, counted: 0, called, stranded }, found)
     }
 

@@ -5,9 +5,9 @@
 //! happened: the waiter reads the machine again. Both are level-triggered by use: register first,
 //! then look at the machine, then wait; so no wake-up falls between the look and the wait.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -145,27 +145,25 @@ impl Wakeups {
             return;
         }
         let mut inner = self.inner.lock();
-        for effect in &effects {
-            if let Some(session) = session_of(effect)
-                && let Some(sender) = inner.sessions.get(&session)
-                && sender.send(SessionEvent::Effect(effect.clone())).is_err()
-            {
-                inner.sessions.remove(&session);
-            }
+        let for_all = (!inner.all.is_empty()).then(|| Arc::new(effects.clone()));
+        for effect in effects {
             if matches!(effect, Effect::DeadLettered { .. }) {
                 inner.dead_letters.retain(|sender| sender.send(effect.clone()).is_ok());
             }
-            if inner.topics.is_empty() {
-                continue;
+            let topics = (!inner.topics.is_empty()).then(|| topics_of(&effect));
+            if let Some(session) = session_of(&effect)
+                && let Some(sender) = inner.sessions.get(&session)
+                && sender.send(SessionEvent::Effect(effect)).is_err()
+            {
+                inner.sessions.remove(&session);
             }
-            for topic in topics_of(effect).into_iter().flatten() {
+            for topic in topics.into_iter().flatten().flatten() {
                 if let Some(sender) = inner.topics.get(&topic) {
                     sender.send_modify(|count| *count += 1);
                 }
             }
         }
-        if !inner.all.is_empty() {
-            let effects = Arc::new(effects);
+        if let Some(effects) = for_all {
             inner.all.retain(|sender| sender.send(effects.clone()).is_ok());
         }
     }

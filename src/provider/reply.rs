@@ -13,7 +13,7 @@ use crate::types::ChatKey;
 
 /// The key of the outbox of a chat.
 pub fn room(chat: &ChatKey) -> String {
-    ChatKey::new(&chat.channel, &chat.chat).to_string()
+    chat.room()
 }
 
 /// Where a file is found, below the webhook's address.

@@ -78,8 +78,8 @@ impl GroupStore {
         &self.group
     }
 
-    fn key(&self, row: &RowKey) -> Key {
-        Key { table: row.table, prefix: self.prefix.clone(), key: row.key.clone() }
+    fn key(&self, row: RowKey) -> Key {
+        Key { table: row.table, prefix: self.prefix.clone(), key: row.key }
     }
 
     /// Reads the machine of this process, or asks a node.
@@ -166,9 +166,9 @@ impl GroupStore {
         let prefix = self.prefix.clone();
         match op {
             Op::Put { row, value, expect, ttl_ms } => {
-                Step::Put { row: self.key(&row), value, expect, ttl_ms }
+                Step::Put { row: self.key(row), value, expect, ttl_ms }
             }
-            Op::Delete { row, expect } => Step::Delete { row: self.key(&row), expect },
+            Op::Delete { row, expect } => Step::Delete { row: self.key(row), expect },
             Op::Acknowledge(ticket) => Step::Acknowledge { prefix, ticket },
             Op::Send { chat, send } => Step::Send { prefix, chat, send },
             Op::Release(ticket) => Step::Release { prefix, ticket },
@@ -309,7 +309,7 @@ impl Store for GroupStore {
                 why: format!("the turn of {} is lost ({reason:?}); stop", turn.key()),
             })?,
         }
-        let key = self.key(key);
+        let key = self.key(key.clone());
         self.fetch(|machine| machine.fetch_row(&key), || Query::Row(key.clone())).await
     }
 

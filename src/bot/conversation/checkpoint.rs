@@ -19,7 +19,7 @@ use crate::types::{ChatKey, Message, TicketId};
 
 /// The row of a chat's conversation.
 pub(crate) fn row(chat: &ChatKey) -> RowKey {
-    RowKey::new(Table::Checkpoint, chat.to_string())
+    RowKey::new(Table::Checkpoint, chat.canonical())
 }
 
 /// The format this code writes.

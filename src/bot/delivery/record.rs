@@ -73,7 +73,7 @@ pub(crate) fn admit(message: &Message) -> Result<Admit, DeliverError> {
     Ok(Admit {
         id: message.id.clone(),
         channel: message.chat.channel.clone(),
-        chat: message.chat.to_string(),
+        chat: message.chat.canonical(),
         body,
     })
 }

@@ -1,9 +1,9 @@
 //! Which chats are being sent to, and how far each was sent.
 
-use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use foldhash::{HashMap, HashSet};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 

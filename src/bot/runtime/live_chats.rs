@@ -4,9 +4,9 @@
 //! what it leaves; so the next turn of the chat, granted by the very commit that ended this one,
 //! never finds the slot empty for being early.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;

@@ -6,10 +6,10 @@
 //! its turn is revoked and given back, so that it can neither say nor write anything from then on,
 //! however long it blocks (guarantee C10). Its thread cannot be taken from it; that is reported.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use parking_lot::{Condvar, Mutex};
 
 use crate::bot::turn::scope::Scope;

@@ -252,7 +252,7 @@ impl TurnRun {
         releases: bool,
     ) -> Result<Vec<Revision>, CommitError> {
         loop {
-            let written = self.written(ops.clone()).await;
+            let written = self.written(&ops).await;
             let asks_again = matches!(written, Err(CommitError::OutcomeUnknown { .. }))
                 && !self.runtime.durable
                 && self.runtime.fenced_store
@@ -272,13 +272,14 @@ impl TurnRun {
     }
 
     /// Commits, again where it was certainly not written, as long as the turn is held.
-    pub(crate) async fn written(&self, ops: Vec<Op>) -> Result<Vec<Revision>, CommitError> {
+    pub(crate) async fn written(&self, ops: &[Op]) -> Result<Vec<Revision>, CommitError> {
         if ops.is_empty() {
             return Ok(Vec::new());
         }
         let mut attempt = 0;
         loop {
-            let error = match self.runtime.store.commit(self.scope.authority(), ops.clone()).await {
+            let error = match self.runtime.store.commit(self.scope.authority(), ops.to_vec()).await
+            {
                 Ok(revisions) => return Ok(revisions),
                 Err(error) => error,
             };

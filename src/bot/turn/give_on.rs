@@ -141,7 +141,7 @@ impl TurnRun {
     async fn note(&self, row: &RowKey, looked: &Looked) -> Result<(), RuntimeError> {
         let value = serde_json::json!(looked).to_string().into_bytes();
         let (row, expect, ttl_ms) = (row.clone(), Expect::Any, Some(NOTED_MS));
-        let written = self.written(vec![Op::Put { row, value, expect, ttl_ms }]).await;
+        let written = self.written(&[Op::Put { row, value, expect, ttl_ms }]).await;
         written.map(drop).map_err(|source| RuntimeError::Commit { chat: self.chat(), source })
     }
 }

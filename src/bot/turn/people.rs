@@ -166,7 +166,7 @@ impl TurnRun {
         ops.push(Op::Acknowledge(turn.ticket()));
         // It is journaled, so it is this commit that ends its turn.
         ops.push(self.ending().unwrap_or(Op::Release(turn.ticket())));
-        let written: Result<_, CommitError> = self.written(ops).await;
+        let written: Result<_, CommitError> = self.written(&ops).await;
         match written {
             Ok(_) => {
                 turn.mark_released();
