@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn r2_a_notice_waits_only_while_entries_keep_coming_and_nobody_awaits_it() {
+    async fn a_notice_waits_only_while_entries_keep_coming_and_nobody_awaits_it() {
         let mut cadence = Cadence::default();
         for _ in 0..STREAK_MIN {
             assert!(!commit(&mut cadence, false).await);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn r2_a_follower_counts_as_waiting_for_a_second_after_it_asked() {
+    async fn a_follower_counts_as_waiting_for_a_second_after_it_asked() {
         let askers = Askers::default();
         askers.note(2);
         assert!(askers.has_asked_lately(2) && !askers.has_asked_lately(3));
