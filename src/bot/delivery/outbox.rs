@@ -153,8 +153,7 @@ async fn pass(
         }
         if Some(entry.number) == last {
             mark_later(services, room, entry.number, me);
-            // What was added since the page was read makes the room ready again.
-            return Pass::Empty;
+            break;
         }
         // Each on its own, before the next goes out: one at most is in doubt when this replica dies.
         if let Some(pass) = mark(services, room, entry.number, me).await {
