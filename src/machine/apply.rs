@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::command::{Batch, ClientId, Command};
 use super::facts::PrefixId;
 use super::levels::LEVEL_INTERRUPTIONS;
+use super::prefetch::PREFETCHED_MAX;
 use super::reply::{BatchReply, Effect, EndReason, Limit, Reply};
 use super::state::Machine;
 use super::tables::{Lane, PrefixRecord, TicketKey};
@@ -22,13 +23,16 @@ impl Machine {
         if let Err(refused) = self.admit_batch(batch) {
             return refused;
         }
-        self.prefetch(&batch.commands);
         self.sweep(effects);
         self.go_on_ending(batch.commands.len(), effects);
         let renewed_before = self.tables.meta.mark_ms;
         effects.reserve(batch.commands.len());
-        let replies: Arc<Vec<Reply>> =
-            Arc::new(batch.commands.iter().map(|command| self.run(command, effects)).collect());
+        let mut replies = Vec::with_capacity(batch.commands.len());
+        for commands in batch.commands.chunks(PREFETCHED_MAX) {
+            self.prefetch(commands);
+            replies.extend(commands.iter().map(|command| self.run(command, effects)));
+        }
+        let replies = Arc::new(replies);
         if self.tables.meta.mark_ms != renewed_before {
             effects.push(Effect::Mark);
         }

@@ -42,6 +42,11 @@ impl Marks {
     }
 }
 
+/// The digest of a message's id in the chat with this key.
+pub(crate) fn digest_with_chat(prefix: &Prefix, message: &Admit, chat: &str) -> Digest {
+    digest::of_parts(&[prefix.as_str(), &message.channel, &message.id, chat].map(str::as_bytes))
+}
+
 impl Machine {
     pub(crate) fn marks_of(&self, prefix: &Prefix, message: &Admit) -> Marks {
         let parts = [prefix.as_str(), &message.channel, &message.id].map(str::as_bytes);
@@ -50,8 +55,7 @@ impl Machine {
         if self.level() < LEVEL_CHAT_IDS {
             return Marks { own: without_chat(), others: Vec::new(), without_chat: None, body };
         }
-        let [prefix_part, channel, id] = parts;
-        let of = |chat: &str| digest::of_parts(&[prefix_part, channel, id, chat.as_bytes()]);
+        let of = |chat: &str| digest_with_chat(prefix, message, chat);
         let others = self.other_keys(prefix, &message.chat);
         Marks {
             own: of(&message.chat),

@@ -10,7 +10,8 @@ use super::records::LoadError;
 pub(crate) const VALUE_LEN_MAX: u32 = 64 * 1024 * 1024;
 
 /// Bytes that are nearly always few. An apply makes dozens of these for each message, so they stay off the heap.
-pub(crate) type ShortBytes = SmallVec<[u8; 96]>;
+pub(crate) type ShortBytes = SmallVec<[u8; SHORT_BYTES]>;
+pub(crate) const SHORT_BYTES: usize = 96;
 
 fn config() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<{ VALUE_LEN_MAX as usize }>()
@@ -24,7 +25,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 pub(crate) fn encode_short<T: Serialize>(value: &T) -> ShortBytes {
-    let mut bytes = [0; 96];
+    let mut bytes = [0; SHORT_BYTES];
     match bincode::serde::encode_into_slice(value, &mut bytes, config()) {
         Ok(len) => ShortBytes::from_buf_and_len(bytes, len),
         Err(_) => encode(value).into(),
@@ -38,17 +39,17 @@ pub(crate) fn encode_onto<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
 }
 
 /// Without copying strings and bytes.
-pub(crate) fn decode_borrowed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
-    bincode::serde::borrow_decode_from_slice(bytes, config()).ok().map(|(value, _)| value)
-}
-
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LoadError> {
-    let (value, read) = bincode::serde::decode_from_slice(bytes, config())
+pub(crate) fn decode_borrowed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, LoadError> {
+    let (value, read) = bincode::serde::borrow_decode_from_slice(bytes, config())
         .map_err(|error| LoadError::Corrupt(error.to_string()))?;
     if read != bytes.len() {
         return Err(LoadError::Corrupt(format!("{} bytes too many", bytes.len() - read)));
     }
     Ok(value)
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LoadError> {
+    decode_borrowed(bytes)
 }
 
 /// The key of a record: its table's tag, and its own key.

@@ -2,13 +2,15 @@
 //!
 //! Packed keys and facts are written to disk as they are, so their forms never change.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use serde_bytes::Bytes;
 
 use super::command::{RowKey, Table};
 use super::digest::{self, Digest};
-use super::encoding::{ShortBytes, decode, encode};
+use super::encoding::{ShortBytes, decode, decode_borrowed, encode, encode_onto};
 use super::paged::{Facts, PackedKey, unpack};
 use super::records::{LoadError, OutboxEntry, Row};
 use crate::types::{Incarnation, Prefix, Revision};
@@ -130,14 +132,17 @@ impl RowFacts {
 impl Facts for RowFacts {
     type Key = RowKey;
 
-    fn split(key: &RowKey, value: &[u8]) -> Result<(Self, Vec<u8>), LoadError> {
-        let row: Row = decode(value)?;
-        let (facts, body) = Self::of(key, &row.value, row.revision, row.expires_ms);
-        Ok((facts, body.to_vec()))
+    fn split<'a>(key: &RowKey, value: &'a [u8]) -> Result<(Self, Cow<'a, [u8]>), LoadError> {
+        // The fields of a `Row`.
+        let (value, revision, expires_ms) = decode_borrowed(value)?;
+        let (facts, body) = Self::of(key, value, revision, expires_ms);
+        Ok((facts, body.into()))
     }
 
-    fn join(facts: &[u8], body: &[u8]) -> Vec<u8> {
-        encode(&unpack::<Self>(facts).into_row(body))
+    fn join(facts: &[u8], body: &[u8], onto: &mut Vec<u8>) {
+        let Self { revision, expires_ms, inline } = unpack(facts);
+        let value = if body.is_empty() { &inline } else { body };
+        encode_onto(&(Bytes::new(value), revision, expires_ms), onto);
     }
 }
 
@@ -163,14 +168,21 @@ impl EntryFacts {
 impl Facts for EntryFacts {
     type Key = EntryKey;
 
-    fn split(key: &EntryKey, value: &[u8]) -> Result<(Self, Vec<u8>), LoadError> {
-        let entry: OutboxEntry = decode(value)?;
-        Ok(Self::of(send_digest(&key.chat, &entry.id), entry))
+    fn split<'a>(key: &EntryKey, value: &'a [u8]) -> Result<(Self, Cow<'a, [u8]>), LoadError> {
+        // The fields of an `OutboxEntry`.
+        type Fields<'a> = (u64, &'a str, &'a str, &'a [u8], u64, u64, bool, u32);
+        let (_, id, .., unsent, _): Fields<'_> = decode_borrowed(value)?;
+        let id = send_digest(&key.chat, id);
+        let body = if unsent { Self::of(id, decode(value)?).1.into() } else { value.into() };
+        Ok((Self { id, unsent }, body))
     }
 
-    fn join(facts: &[u8], body: &[u8]) -> Vec<u8> {
-        let facts: Self = unpack(facts);
-        if facts.unsent { encode(&facts.into_entry(body)) } else { body.to_vec() }
+    fn join(facts: &[u8], body: &[u8], onto: &mut Vec<u8>) {
+        match facts.last() {
+            // `unsent` is false.
+            Some(0) => onto.extend_from_slice(body),
+            _ => encode_onto(&unpack::<Self>(facts).into_entry(body), onto),
+        }
     }
 }
 
@@ -189,11 +201,16 @@ fn pack_text(text: &str, packed: &mut ShortBytes) {
     packed.push(0);
 }
 
-/// The text, and what follows it.
-fn unpack_text(packed: &[u8]) -> (String, &[u8]) {
+/// The bytes of the text, and what follows it.
+fn unpack_bytes(packed: &[u8]) -> (ShortBytes, &[u8]) {
     let end = packed.iter().position(|byte| *byte == 0).expect(PACKED_HERE);
-    let text = String::from_utf8(packed[..end].iter().map(|byte| byte - 1).collect());
-    (text.expect(PACKED_HERE), &packed[end + 1..])
+    let mut text = ShortBytes::from_slice(&packed[..end]);
+    text.iter_mut().for_each(|byte| *byte -= 1);
+    (text, &packed[end + 1..])
+}
+
+fn text_of(bytes: &[u8]) -> String {
+    str::from_utf8(bytes).expect(PACKED_HERE).to_owned()
 }
 
 impl PackedKey for Digest {
@@ -203,6 +220,10 @@ impl PackedKey for Digest {
 
     fn unpack(packed: &[u8]) -> Self {
         packed.try_into().expect(PACKED_HERE)
+    }
+
+    fn encode_packed(packed: &[u8], onto: &mut Vec<u8>) {
+        onto.extend_from_slice(packed);
     }
 }
 
@@ -217,42 +238,74 @@ impl PackedKey for RowKey {
 
     fn unpack(packed: &[u8]) -> Self {
         let table: Table = decode(&packed[..1]).expect(PACKED_HERE);
-        let (prefix, key) = unpack_text(&packed[1..]);
-        let key = String::from_utf8(key.to_vec()).expect(PACKED_HERE);
-        Self { table, prefix: Prefix::new(prefix).expect(PACKED_HERE), key }
+        let (prefix, key) = unpack_bytes(&packed[1..]);
+        Self { table, prefix: Prefix::new(text_of(&prefix)).expect(PACKED_HERE), key: text_of(key) }
     }
+
+    fn encode_packed(packed: &[u8], onto: &mut Vec<u8>) {
+        let (prefix, key) = unpack_bytes(&packed[1..]);
+        encode_onto(&(packed[0], Bytes::new(&prefix), Bytes::new(key)), onto);
+    }
+}
+
+/// The prefix and the bytes of the chat that a packed key begins with, and what follows them.
+fn unpack_chat(packed: &[u8]) -> (PrefixId, ShortBytes, &[u8]) {
+    let (prefix, rest) = packed.split_first_chunk().expect(PACKED_HERE);
+    let (chat, rest) = unpack_bytes(rest);
+    (PrefixId(u32::from_be_bytes(*prefix)), chat, rest)
+}
+
+/// The packed key of the [`ChatName`] with these fields.
+pub(crate) fn pack_chat(prefix: PrefixId, chat: &str) -> ShortBytes {
+    let mut packed = ShortBytes::from_slice(&prefix.0.to_be_bytes());
+    pack_text(chat, &mut packed);
+    packed
 }
 
 impl PackedKey for ChatName {
     fn pack(&self) -> ShortBytes {
-        let mut packed = ShortBytes::from_slice(&self.prefix.0.to_be_bytes());
-        pack_text(&self.chat, &mut packed);
-        packed
+        pack_chat(self.prefix, &self.chat)
     }
 
     fn unpack(packed: &[u8]) -> Self {
-        let (prefix, chat) = packed.split_first_chunk().expect(PACKED_HERE);
-        Self { prefix: PrefixId(u32::from_be_bytes(*prefix)), chat: unpack_text(chat).0 }
+        let (prefix, chat, _) = unpack_chat(packed);
+        Self { prefix, chat: text_of(&chat) }
+    }
+
+    fn encode_packed(packed: &[u8], onto: &mut Vec<u8>) {
+        let (prefix, chat, _) = unpack_chat(packed);
+        encode_onto(&(prefix, Bytes::new(&chat)), onto);
     }
 }
 
-/// The chat, then how many bytes the number has, then those.
+/// The packed key of a chat's entry: that of the chat, then how many bytes the number has, then those.
+pub(crate) fn pack_entry(mut chat: ShortBytes, number: u64) -> ShortBytes {
+    let number = &number.to_be_bytes()[number.leading_zeros() as usize / 8..];
+    chat.push(number.len() as u8);
+    number.iter().for_each(|byte| chat.push(*byte));
+    chat
+}
+
+fn unpack_number(packed: &[u8]) -> u64 {
+    packed[1..].iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
 impl PackedKey for EntryKey {
     fn pack(&self) -> ShortBytes {
-        let number = &self.number.to_be_bytes()[self.number.leading_zeros() as usize / 8..];
-        let mut packed = self.chat.pack();
-        packed.push(number.len() as u8);
-        packed.extend_from_slice(number);
-        packed
+        pack_entry(self.chat.pack(), self.number)
     }
 
     fn unpack(packed: &[u8]) -> Self {
-        let chat = ChatName::unpack(packed);
-        let number = packed[size_of::<PrefixId>() + chat.chat.len() + 2..].iter();
+        let (prefix, chat, number) = unpack_chat(packed);
         Self {
-            number: number.fold(0, |number, byte| number << 8 | u64::from(*byte)),
-            chat: chat.into(),
+            chat: ChatName { prefix, chat: text_of(&chat) }.into(),
+            number: unpack_number(number),
         }
+    }
+
+    fn encode_packed(packed: &[u8], onto: &mut Vec<u8>) {
+        let (prefix, chat, number) = unpack_chat(packed);
+        encode_onto(&(prefix, Bytes::new(&chat), unpack_number(number)), onto);
     }
 }
 
@@ -289,7 +342,37 @@ mod tests {
         packed.iter().map(|key| K::unpack(key)).eq(keys)
     }
 
+    fn encodes_alike<K: PackedKey>(key: &K) -> bool {
+        let mut encoded = Vec::new();
+        K::encode_packed(&key.pack(), &mut encoded);
+        encoded == encode(key)
+    }
+
+    fn joins_again<F: Facts>(key: &F::Key, value: &[u8]) -> bool {
+        let ((facts, body), mut joined) = (F::split(key, value).unwrap(), Vec::new());
+        F::join(&encode(&facts), &body, &mut joined);
+        joined == value
+    }
+
     proptest! {
+        #[test]
+        fn m5_what_a_page_holds_expands_to_the_record_that_it_was_made_of(
+            (entry_key, row_key, id) in (entry_key(), row_key(), any::<Digest>()),
+            (text, body) in (TEXT, proptest::collection::vec(any::<u8>(), 0..40)),
+            (number, expires_ms, unsent, keep) in any::<(u64, Option<u64>, bool, u32)>(),
+        ) {
+            prop_assert!(encodes_alike(&entry_key) && encodes_alike(&*entry_key.chat));
+            prop_assert!(encodes_alike(&row_key) && encodes_alike(&id));
+            let row = Row { value: body.clone(), revision: Revision(number), expires_ms };
+            prop_assert!(joins_again::<RowFacts>(&row_key, &encode(&row)));
+            let (id, in_reply_to) = (text, "m1".to_owned());
+            let entry = OutboxEntry { number, id, in_reply_to, body, fence: 7, turn_seq: 300, unsent, keep };
+            let value = encode(&entry);
+            prop_assert!(joins_again::<EntryFacts>(&entry_key, &value));
+            let (facts, _) = EntryFacts::split(&entry_key, &value).unwrap();
+            prop_assert_eq!((facts.id, facts.unsent), (send_digest(&entry_key.chat, &entry.id), unsent));
+        }
+
         /// Snapshots have their records in the order of the keys.
         #[test]
         fn m5_packed_keys_sort_as_keys_do(

@@ -13,9 +13,10 @@ use std::sync::Arc;
 use super::command::{Outgoing, SessionKind};
 use super::commit::Acting;
 use super::digest::Digest;
-use super::facts::{ChatName, EntryFacts, EntryKey, Outbox, PrefixId, send_digest};
+use super::encoding::ShortBytes;
+use super::facts::{ChatName, EntryFacts, Outbox, PrefixId, pack_entry, send_digest};
 use super::index::SEARCHED_IDS_MAX;
-use super::paged::{Fetch, PackedKey};
+use super::paged::{Fetch, PackedKey, unpack};
 use super::records::OutboxEntry;
 use super::reply::{Effect, Reply};
 use super::state::Machine;
@@ -47,12 +48,12 @@ impl Tables {
 
     /// Whether every outbox has the entries and ids that it counts.
     pub(crate) fn outboxes_are_whole(&self) -> bool {
-        let mut unlisted = self.sent_ids.iter().map(|(key, _)| key);
-        let mut listed = self.entries.iter().map(|(key, _)| key);
-        self.outboxes.iter().all(|(chat, Outbox { known, first, last, .. })| {
-            let is = |key: Option<EntryKey>, number| {
-                key.is_some_and(|key| *key.chat == chat && key.number == number)
-            };
+        let mut unlisted = self.sent_ids.iter_packed().map(|(key, _)| key);
+        let mut listed = self.entries.iter_packed().map(|(key, _)| key);
+        self.outboxes.iter_packed().all(|(chat, facts)| {
+            let Outbox { known, first, last, .. } = unpack(facts);
+            let is =
+                |key: Option<ShortBytes>, number| key == Some(pack_entry(chat.clone(), number));
             last.checked_add(1).is_some_and(|next| (known..=next).contains(&first))
                 && (known..first).all(|number| is(unlisted.next(), number))
                 && (first..=last).all(|number| is(listed.next(), number))

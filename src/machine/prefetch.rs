@@ -1,10 +1,16 @@
 //! Brings what a batch is going to look up into the processor's cache. It decides nothing.
 //!
-//! Chats speak at random, so each command finds its queue outside the cache, and an apply mostly waits for memory.
+//! Chats speak at random, so each command finds its queue and its pages outside the cache, and an apply mostly waits for memory.
 
-use super::command::{Authority, Command, QueueKind};
+use super::command::{Admit, Authority, Command, Op, QueueKind};
+use super::dedupe::digest_with_chat;
+use super::facts::pack_chat;
+use super::paged::PackedKey;
 use super::state::Machine;
 use crate::types::Prefix;
+
+/// Commands that are prepared at once: what they need has to stay in the cache until they run.
+pub(super) const PREFETCHED_MAX: usize = if cfg!(test) { 2 } else { 32 };
 
 /// Hashes as the [`QueueKey`](super::QueueKey) with these fields does.
 type QueueName<'a> = (QueueKind, &'a Prefix, &'a str);
@@ -20,7 +26,52 @@ impl Machine {
             ],
         );
         self.tables.kept.prefetch(queues(), &[|_, kept| kept.said as usize]);
+
+        let ops = || commands.iter().flat_map(ops_of);
+        self.tables.rows.tree.prefetch(&mut ops().filter_map(|op| match op {
+            Op::Put { row, .. } | Op::Delete { row, .. } => Some(row.pack()),
+            _ => None,
+        }));
+        let outboxes = || {
+            let replied = ops().filter_map(|op| match op {
+                Op::Send { prefix, chat, .. } => Some((prefix, chat)),
+                _ => None,
+            });
+            let sent = commands.iter().filter_map(|command| match command {
+                Command::MarkSent { prefix, chat, .. } => Some((prefix, chat)),
+                _ => None,
+            });
+            let chats = replied.chain(sent);
+            chats.filter_map(|(prefix, chat)| Some(pack_chat(self.prefix_id(prefix)?, chat)))
+        };
+        // A chat's key lies right before those of its entries.
+        for tree in
+            [&self.tables.outboxes.tree, &self.tables.entries.tree, &self.tables.sent_ids.tree]
+        {
+            tree.prefetch(&mut outboxes());
+        }
+        let messages = commands.iter().flat_map(messages_of);
+        let mut ids = messages
+            .map(|(prefix, message)| digest_with_chat(prefix, message, &message.chat).pack());
+        self.tables.seen.tree.prefetch(&mut ids);
     }
+}
+
+fn ops_of(command: &Command) -> &[Op] {
+    match command {
+        Command::Commit { ops, .. } => ops,
+        _ => &[],
+    }
+}
+
+fn messages_of(command: &Command) -> impl Iterator<Item = (&Prefix, &Admit)> {
+    let admitted = match command {
+        Command::Admit { prefix, messages, .. } => Some((prefix, messages)),
+        _ => None,
+    };
+    admitted
+        .into_iter()
+        .flat_map(|(prefix, messages)| messages.iter().map(move |one| (prefix, one)))
 }
 
 /// The queues of the commands that come with every message.
@@ -32,13 +83,10 @@ fn queues_of(command: &Command) -> impl Iterator<Item = QueueName<'_>> {
         }
         _ => None,
     };
-    let admitted = match command {
-        Command::Admit { prefix, messages, .. } => Some((prefix, messages)),
-        _ => None,
-    };
-    named.into_iter().chain(admitted.into_iter().flat_map(|(prefix, messages)| {
-        messages.iter().map(move |message| (QueueKind::Turn, prefix, &*message.chat))
-    }))
+    let admitted = messages_of(command);
+    named
+        .into_iter()
+        .chain(admitted.map(|(prefix, message)| (QueueKind::Turn, prefix, &*message.chat)))
 }
 
 #[cfg(test)]

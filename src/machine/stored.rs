@@ -16,7 +16,7 @@ use super::digest;
 use super::encoding::VALUE_LEN_MAX;
 use super::index::{Index, Progress};
 use super::levels::LEVEL;
-use super::paged::{Extent, Location, PageSink, Tree};
+use super::paged::{Heads, Location, PageSink, Tree};
 use super::records::{Limits, LoadError};
 use super::state::Machine;
 use super::tables::{FrozenTables, Meta, PAGED, SavePointTables, Tables};
@@ -168,10 +168,10 @@ impl Loading {
         }
     }
 
-    /// Takes the next branch of a paged table.
-    pub(crate) fn take_branch(&mut self, tag: u8, heads: Vec<(Vec<u8>, Extent)>) {
+    /// Takes the next branches of a paged table.
+    pub(crate) fn take_branches(&mut self, tag: u8, heads: &Heads) {
         self.is_paged = true;
-        let fault = match self.tables.tree_mut(tag).map(|tree| tree.load_branch(heads)) {
+        let fault = match self.tables.tree_mut(tag).map(|tree| tree.load_branches(heads)) {
             Some(Some(())) => return,
             Some(None) => LoadError::Corrupt(format!("a page of table {tag} has no head")),
             None => LoadError::Newer(format!("it has pages of a table {tag}")),
@@ -205,18 +205,18 @@ impl Frozen {
         let mut crc = 0;
         let mut block =
             [&MAGIC[..], &VERSION.to_le_bytes(), &self.tables.len().to_le_bytes()].concat();
-        for (key, value) in self.tables.records(&[]) {
-            for part in
-                [&length(&key).to_le_bytes()[..], &length(&value).to_le_bytes(), &key, &value]
-            {
-                block.extend_from_slice(part);
-            }
+        self.tables.visit(&mut |key, value| {
+            block.extend_from_slice(&length(key).to_le_bytes());
+            block.extend_from_slice(&length(value).to_le_bytes());
+            block.extend_from_slice(key);
+            block.extend_from_slice(value);
             if block.len() >= BLOCK_BYTES {
                 crc = crc32c::crc32c_append(crc, &block);
                 to.write_all(&block)?;
                 block.clear();
             }
-        }
+            Ok(())
+        })?;
         block.extend(crc32c::crc32c_append(crc, &block).to_le_bytes());
         to.write_all(&block)
     }

@@ -43,7 +43,7 @@ use super::shard::{Epoch, Record, ShardMap, Sorted, Unsorted};
 pub(crate) type Hashed<K, V> = HashMap<K, V, RandomState>;
 
 /// Shards of a group at the most; two in the machine's own tests, so that they have several groups.
-const GROUP: usize = if cfg!(test) { 2 } else { 64 };
+const GROUP: usize = if cfg!(test) { 2 } else { 128 };
 
 /// Records of a shard, on average, at which its group doubles them.
 const SHARD_RECORDS: usize = if cfg!(test) { 2 } else { 32 };

@@ -4,6 +4,7 @@
 //! index. What only speeds up finding things stands in [`super::index`] and is rebuilt on load.
 //! Tags name tables on disk: they are never reused and never change.
 
+use std::io;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -208,7 +209,6 @@ macro_rules! tables {
 
         impl Tables {
             /// The tags of all of them: where one is added, [`super::levels::LEVEL`] rises.
-            #[cfg(test)]
             pub(crate) const TAGS: &'static [u8] = &[META_TAG, $($tag),*];
 
             pub(crate) fn new(meta: Meta) -> Self {
@@ -265,15 +265,17 @@ macro_rules! tables {
                 &self,
                 but: &[u8],
             ) -> Box<dyn Iterator<Item = (Vec<u8>, Vec<u8>)> + '_> {
-                let all = std::iter::once((vec![META_TAG], super::encoding::encode(&self.meta)));
                 // A table is sorted only when its turn comes.
-                let tags: Vec<u8> = [$($tag),*].into_iter().filter(|tag| !but.contains(tag)).collect();
-                Box::new(all.chain(tags.into_iter().flat_map(|tag| -> Box<dyn Iterator<Item = _>> {
-                    match tag {
-                        $($tag => Box::new(self.$name.records(tag)),)*
-                        _ => Box::new(std::iter::empty()),
-                    }
-                })))
+                let tags: Vec<u8> = Tables::TAGS.iter().copied().filter(|tag| !but.contains(tag)).collect();
+                Box::new(tags.into_iter().flat_map(|tag| self.records_of(tag)))
+            }
+
+            fn records_of(&self, tag: u8) -> Box<dyn Iterator<Item = (Vec<u8>, Vec<u8>)> + '_> {
+                match tag {
+                    META_TAG => Box::new(std::iter::once((vec![tag], super::encoding::encode(&self.meta)))),
+                    $($tag => Box::new(self.$name.records(tag)),)*
+                    _ => Box::new(std::iter::empty()),
+                }
             }
 
             /// The hash of all records.
@@ -309,7 +311,7 @@ macro_rules! tables {
 
 /// Shards of a table that grows with the active chats; few in the machine's own tests, which walk all of
 /// them after every command.
-const MANY: usize = if cfg!(test) { 4 } else { 16_384 };
+const MANY: usize = if cfg!(test) { 4 } else { 32_768 };
 
 /// Shards of a table that stays smaller.
 const FEW: usize = if cfg!(test) { 2 } else { 64 };
@@ -398,3 +400,18 @@ macro_rules! paged {
 }
 
 paged!(8 rows, 10 seen, 11 outboxes, 12 entries, 13 sent_ids);
+
+/// Takes the key and the value of a record.
+pub(crate) type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<()> + 'a;
+
+impl FrozenTables {
+    /// As [`FrozenTables::records`], without a copy of each record of the paged tables.
+    pub(crate) fn visit(&self, take: &mut Visitor<'_>) -> io::Result<()> {
+        Tables::TAGS.iter().try_for_each(|&tag| {
+            match self.trees().find(|(paged, _)| *paged == tag) {
+                Some((_, tree)) => tree.visit(tag, |record| take(&record.key, &record.value)),
+                None => self.records_of(tag).try_for_each(|(key, value)| take(&key, &value)),
+            }
+        })
+    }
+}

@@ -71,14 +71,17 @@ impl BodyReader {
         match body {
             Body::Empty => &[],
             Body::InMemory(bytes) => bytes,
-            Body::OnDisk(page, range) => {
-                if self.page.as_ref() != Some(page) {
-                    self.bodies = page.source.bodies(page.at);
-                    self.page = Some(page.clone());
-                }
-                &self.bodies[range.clone()]
-            }
+            Body::OnDisk(page, range) => &self.bodies(page)[range.clone()],
         }
+    }
+
+    /// All bodies of a page.
+    pub(super) fn bodies(&mut self, page: &Extent) -> &[u8] {
+        if self.page.as_ref() != Some(page) {
+            self.bodies = page.source.bodies(page.at);
+            self.page = Some(page.clone());
+        }
+        &self.bodies
     }
 }
 

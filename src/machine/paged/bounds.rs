@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use super::cell::common_len;
 
 /// Pages of a branch; few in the machine's own tests.
-pub(super) const PAGES_MAX: usize = if cfg!(test) { 4 } else { 128 };
+pub(super) const PAGES_MAX: usize = if cfg!(test) { 4 } else { 64 };
 
 /// The least key that a page may hold.
 pub(super) type LowerBound = SmallVec<[u8; 31]>;
@@ -56,6 +56,11 @@ impl Bounds {
 
     pub(super) fn lows(&self) -> &[LowerBound] {
         &self.lows
+    }
+
+    /// Reads a word of each cache line that a search may need.
+    pub(super) fn touch(&self) -> usize {
+        self.hints.iter().step_by(8).fold(self.stem.len(), |all, hint| all | *hint as usize)
     }
 
     /// The place of the last bound that is not above `key`.

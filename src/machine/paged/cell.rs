@@ -8,7 +8,7 @@
 //! Numbers are LEB128. A key is the first `shared` bytes of the key before it, then its suffix. The two keys may have
 //! more in common than that, so a cell stays valid when another is put before it.
 
-use crate::machine::encoding::ShortBytes;
+use crate::machine::encoding::{SHORT_BYTES, ShortBytes};
 
 /// Where a record's body is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,16 +84,23 @@ pub(super) fn encode(shared: usize, suffix: &[u8], facts: &[u8], body: BodyRef) 
         BodyRef::Slot { slot, .. } => Some(slot * 2 + 1),
         BodyRef::Disk { offset, .. } => Some(offset * 2),
     };
-    let mut cell = ShortBytes::new();
-    write_number(&mut cell, shared);
-    write_number(&mut cell, suffix.len());
-    write_number(&mut cell, number_len(body.len()) + place.map_or(0, number_len) + facts.len());
-    cell.extend_from_slice(suffix);
-    write_number(&mut cell, body.len());
+    let value_len = number_len(body.len()) + place.map_or(0, number_len) + facts.len();
+    let head = [shared, suffix.len(), value_len];
+    // Sized once and then filled: appending to a small vector costs several calls each time.
+    let len = head.map(number_len).iter().sum::<usize>() + suffix.len() + value_len;
+    let mut cell = match len <= SHORT_BYTES {
+        true => ShortBytes::from_buf_and_len([0; SHORT_BYTES], len),
+        false => vec![0; len].into(),
+    };
+    let (bytes, mut at) = (&mut cell[..], 0);
+    head.into_iter().for_each(|number| write_number(bytes, &mut at, number));
+    bytes[at..][..suffix.len()].copy_from_slice(suffix);
+    at += suffix.len();
+    write_number(bytes, &mut at, body.len());
     if let Some(place) = place {
-        write_number(&mut cell, place);
+        write_number(bytes, &mut at, place);
     }
-    cell.extend_from_slice(facts);
+    bytes[at..].copy_from_slice(facts);
     cell
 }
 
@@ -122,12 +129,14 @@ fn read_number(bytes: &[u8], at: &mut usize) -> usize {
 }
 
 #[inline]
-fn write_number(bytes: &mut ShortBytes, mut number: usize) {
+fn write_number(bytes: &mut [u8], at: &mut usize, mut number: usize) {
     while number >= 0x80 {
-        bytes.push(number as u8 | 0x80);
+        bytes[*at] = number as u8 | 0x80;
+        *at += 1;
         number >>= 7;
     }
-    bytes.push(number as u8);
+    bytes[*at] = number as u8;
+    *at += 1;
 }
 
 fn number_len(number: usize) -> usize {

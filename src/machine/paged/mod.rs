@@ -10,21 +10,24 @@
 mod body;
 mod bounds;
 mod cell;
+mod head;
 mod page;
+mod record;
 mod slab;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tree;
 
+use std::borrow::Cow;
 use std::marker::PhantomData;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::encoding::{ShortBytes, decode, encode_short, record_key};
+use super::encoding::{ShortBytes, decode, encode_short};
 use super::records::LoadError;
 pub(crate) use body::{Body, Extent, Fetch, Location, PageSource};
-pub(crate) use page::hash_of_head;
+pub(crate) use head::{Heads, hash_of_head};
 pub(crate) use tree::{PageSink, Tree};
 
 /// A key with a form in bytes that sorts as the key does.
@@ -32,6 +35,8 @@ pub(crate) trait PackedKey: Serialize + DeserializeOwned {
     fn pack(&self) -> ShortBytes;
     /// Of what [`PackedKey::pack`] made.
     fn unpack(packed: &[u8]) -> Self;
+    /// Appends the encoding of what [`PackedKey::unpack`] would return, without allocating that.
+    fn encode_packed(packed: &[u8], onto: &mut Vec<u8>);
 }
 
 /// What stays in memory of a record's value. By default that is all of it.
@@ -39,13 +44,13 @@ pub(crate) trait Facts: Serialize + DeserializeOwned {
     type Key: PackedKey;
 
     /// Facts and body of a value as snapshots have it.
-    fn split(_key: &Self::Key, value: &[u8]) -> Result<(Self, Vec<u8>), LoadError> {
-        Ok((decode(value)?, Vec::new()))
+    fn split<'a>(_key: &Self::Key, value: &'a [u8]) -> Result<(Self, Cow<'a, [u8]>), LoadError> {
+        Ok((decode(value)?, Cow::default()))
     }
 
-    /// That value again, of encoded facts and the body.
-    fn join(facts: &[u8], _body: &[u8]) -> Vec<u8> {
-        facts.to_vec()
+    /// Appends that value again, of encoded facts and the body.
+    fn join(facts: &[u8], _body: &[u8], onto: &mut Vec<u8>) {
+        onto.extend_from_slice(facts);
     }
 }
 
@@ -60,15 +65,18 @@ pub(crate) struct PagedTable<F> {
     pub(crate) tree: Tree,
     /// As it was at the last save point.
     base: Tree,
+    /// The greatest key so far, while the table is being loaded.
+    last_loaded: ShortBytes,
     facts: PhantomData<F>,
 }
 
 impl<F: Facts> PagedTable<F> {
     pub(crate) fn new() -> Self {
-        let tree = Tree::new(|tag, key, facts, body| {
-            (record_key(tag, &F::Key::unpack(key)), F::join(facts, body))
+        let tree = Tree::new(|record, key, facts, body| {
+            F::Key::encode_packed(key, &mut record.key);
+            F::join(facts, body, &mut record.value);
         });
-        Self { base: tree.clone(), tree, facts: PhantomData }
+        Self { base: tree.clone(), tree, last_loaded: ShortBytes::new(), facts: PhantomData }
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -124,22 +132,32 @@ impl<F: Facts> PagedTable<F> {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (F::Key, F)> {
-        self.matching(|_| true)
+        self.tree.walk(&[], |key, facts, _| (F::Key::unpack(key), unpack(facts)))
+    }
+
+    /// The same with packed keys and encoded facts.
+    pub(crate) fn iter_packed(&self) -> impl Iterator<Item = (ShortBytes, &[u8])> {
+        self.tree.walk(&[], |key, facts, _| (ShortBytes::from_slice(key), facts))
     }
 
     /// The records with such facts. The keys of the others are not unpacked.
     pub(crate) fn matching(&self, is_wanted: fn(&F) -> bool) -> impl Iterator<Item = (F::Key, F)> {
-        let found = self.tree.walk(&[], move |key, facts, _| {
-            Some(unpack(facts)).filter(is_wanted).map(|facts| (F::Key::unpack(key), facts))
-        });
-        found.flatten()
+        let found = self.tree.matching(move |facts| is_wanted(&unpack(facts)));
+        found.map(|(key, facts)| (F::Key::unpack(&key), unpack(facts)))
     }
 
-    /// Takes a record of a snapshot; whether its key is new.
+    /// Takes a record into a table that has got all others this way; whether its key is new. Those of a snapshot
+    /// come in order, which is several times as fast.
     pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) -> Result<bool, LoadError> {
         let key = decode(key)?;
         let (facts, body) = F::split(&key, value)?;
-        Ok(self.set_with_body(&key, &facts, &body).is_none())
+        let (key, facts) = (key.pack(), encode_short(&facts));
+        if key <= self.last_loaded {
+            return Ok(self.tree.put(&key, &facts, Some(&body)).is_none());
+        }
+        self.tree.push(&self.last_loaded, &key, &facts, &body);
+        self.last_loaded = key;
+        Ok(true)
     }
 
     /// Holds the table still.

@@ -3,13 +3,12 @@
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
-use serde::{Deserialize, Serialize};
-
 use super::body::{Body, BodyReader, Extent};
 use super::bounds::LowerBound;
 use super::cell::{self, BodyRef, Cell, common_len};
+use super::head::Head;
 use super::slab::{Cells, SPARE_BYTES};
-use crate::machine::encoding::{ShortBytes, decode_borrowed, encode};
+use crate::machine::encoding::{ShortBytes, encode};
 
 /// Records of a page: a lookup passes half of them. Few in the machine's own tests, so that they split pages.
 const RECORDS_MAX: u32 = if cfg!(test) { 4 } else { 64 };
@@ -32,23 +31,6 @@ pub(super) struct Page {
     body_bytes: usize,
     /// The hash of its records, until they change.
     pub(super) hash: OnceLock<u64>,
-}
-
-/// A page on disk, without its bodies: all that a restart reads.
-#[derive(Serialize, Deserialize)]
-struct Head<'a> {
-    hash: u64,
-    len: u32,
-    body_bytes: usize,
-    #[serde(with = "serde_bytes")]
-    low: &'a [u8],
-    #[serde(with = "serde_bytes")]
-    cells: &'a [u8],
-}
-
-/// The hash of the records of the page with this head.
-pub(crate) fn hash_of_head(head: &[u8]) -> Option<u64> {
-    decode_borrowed::<Head<'_>>(head).map(|head| head.hash)
 }
 
 /// Where a key is, or belongs.
@@ -74,12 +56,15 @@ impl Page {
         Arc::make_mut(page)
     }
 
+    /// Reads a byte of each cache line of its cells.
+    pub(super) fn touch(&self) -> u8 {
+        self.cells.iter().step_by(CACHE_LINE_BYTES).fold(0, |all, byte| all | byte)
+    }
+
     fn seek(&self, key: &[u8]) -> Position<'_> {
         let (cells, mut at, mut shared) = (&self.cells[..], 0, 0);
         // A cell says where the next begins, so a cold page would arrive line by line. These loads overlap.
-        std::hint::black_box(
-            cells.iter().step_by(CACHE_LINE_BYTES).fold(0, |all, byte| all | byte),
-        );
+        std::hint::black_box(self.touch());
         while let Some(cell) = Cell::read(cells, at) {
             // One that shares more with the key before is below `key` for the same reason as that one.
             if cell.shared <= shared {
@@ -118,6 +103,33 @@ impl Page {
         }
     }
 
+    /// The bytes of a body. Blocks if it is on disk.
+    pub(super) fn read_body<'a>(&'a self, body: BodyRef, reader: &'a mut BodyReader) -> &'a [u8] {
+        match body {
+            BodyRef::Empty => &[],
+            BodyRef::Slot { slot, .. } => self.slots[slot].as_ref().expect("a cell names it"),
+            BodyRef::Disk { offset, len } => {
+                &reader.bodies(self.extent.as_ref().expect("a cell names it"))[offset..][..len]
+            }
+        }
+    }
+
+    /// Whether a record of this size leaves a quarter of it free, for what comes between its keys later.
+    pub(super) fn has_room_for(&self, cell_bytes: usize, body_bytes: usize) -> bool {
+        self.len == 0
+            || (self.len < RECORDS_MAX * 3 / 4
+                && self.cells.len() + cell_bytes <= CELL_BYTES_MAX * 3 / 4
+                && self.body_bytes + body_bytes <= BODY_BYTES_MAX * 3 / 4)
+    }
+
+    /// Adds a record at its end. `last_key` is the one there now, unless it is empty.
+    pub(super) fn push(&mut self, last_key: &[u8], key: &[u8], facts: &[u8], body: &[u8]) {
+        let shared = if self.len == 0 { 0 } else { common_len(last_key, key) };
+        let (place, end) = (self.hold_copy(body), self.cells.len());
+        self.splice(end..end, &cell::encode(shared, &key[shared..], facts, place));
+        self.len += 1;
+    }
+
     /// Writes a record; without a body, it keeps the one it has. Returns the facts it had.
     pub(super) fn put(
         &mut self,
@@ -131,8 +143,7 @@ impl Page {
         let mut place = found.map_or(BodyRef::Empty, |cell| cell.value().1);
         if let Some(body) = body {
             self.free(place);
-            place = if body.is_empty() { BodyRef::Empty } else { self.hold(body.into()) };
-            self.body_bytes += body.len();
+            place = self.hold_copy(body);
         }
         self.splice(at..end, &cell::encode(shared, &key[shared..], facts, place));
         self.len += u32::from(old_facts.is_none());
@@ -164,6 +175,11 @@ impl Page {
         self.cells.splice(range, new);
         self.is_saved = false;
         self.hash.take();
+    }
+
+    fn hold_copy(&mut self, body: &[u8]) -> BodyRef {
+        self.body_bytes += body.len();
+        if body.is_empty() { BodyRef::Empty } else { self.hold(body.into()) }
     }
 
     fn hold(&mut self, body: Arc<[u8]>) -> BodyRef {
@@ -249,7 +265,7 @@ impl Page {
                 len => BodyRef::Disk { offset: bodies.len(), len },
             };
             builder.push_cell(&cursor.key, facts, place);
-            bodies.extend_from_slice(reader.read(&self.body(body)));
+            bodies.extend_from_slice(self.read_body(body, &mut reader));
         }
         let page = builder.finish();
         let cells = if self.cells.slab().is_some() && *page.cells == *self.cells {
@@ -262,14 +278,11 @@ impl Page {
         Ok(Self { cells, extent, is_saved: true, hash: hash.into(), ..page })
     }
 
-    /// What [`Page::write`] wrote, with its lower bound.
-    pub(super) fn read(head: &[u8], extent: Extent) -> Option<(LowerBound, Self)> {
-        let Head { hash, len, body_bytes, low, cells } = decode_borrowed(head)?;
-        let (cells, extent, hash) = (Cells::Own(cells.to_vec()), Some(extent), hash.into());
-        Some((
-            low.into(),
-            Self { cells, slots: Vec::new(), extent, is_saved: true, len, body_bytes, hash },
-        ))
+    /// What [`Page::write`] wrote. `cells` are those of the head.
+    pub(super) fn saved(head: &Head<'_>, cells: Cells, extent: Extent) -> Self {
+        let Head { hash, len, body_bytes, .. } = *head;
+        let (extent, hash) = (Some(extent), hash.into());
+        Self { cells, slots: Vec::new(), extent, is_saved: true, len, body_bytes, hash }
     }
 
     /// This page has changed since it was `before`, which is now `saved`. Returns it with the bodies that have not

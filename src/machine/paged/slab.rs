@@ -87,10 +87,10 @@ impl Cells {
 pub(super) type SlabId = *const Vec<u8>;
 
 /// The same cells in one new slab.
-pub(super) fn pack(all: &[&Cells]) -> Vec<Cells> {
-    let slab = Arc::new(all.iter().map(|cells| &cells[..]).collect::<Vec<_>>().concat());
+pub(super) fn pack(all: &[&[u8]]) -> Vec<Cells> {
+    let slab = Arc::new(all.concat());
     let mut end = 0;
-    let part = |cells: &&Cells| {
+    let part = |cells: &&[u8]| {
         let start = end;
         end += u32::try_from(cells.len()).expect("a page has some kilobytes");
         Cells::InSlab(slab.clone(), start..end)

@@ -39,7 +39,9 @@ impl PageSink for Arc<FakeFile> {
 }
 
 fn empty() -> Tree {
-    Tree::new(|_, key, facts, body| (key.to_vec(), [facts, body].concat()))
+    Tree::new(|record, key, facts, body| {
+        (record.key, record.value) = (key.to_vec(), [facts, body].concat());
+    })
 }
 
 fn evict(tree: &mut Tree, before: &Tree, saved: &Tree) {
@@ -50,11 +52,27 @@ fn evict(tree: &mut Tree, before: &Tree, saved: &Tree) {
 }
 
 fn reopened(saved: &Tree, file: &Arc<FakeFile>) -> Tree {
-    let mut tree = empty();
+    let (mut tree, mut heads) = (empty(), Heads::default());
     for (_, branch) in saved.directory() {
-        let head = |at: Location| file.pages.lock().unwrap()[at.offset as usize].0.clone();
-        let heads = branch.into_iter().map(|at| (head(at), Extent { source: file.clone(), at }));
-        tree.load_branch(heads.collect()).unwrap();
+        for at in branch {
+            let head = &file.pages.lock().unwrap()[at.offset as usize].0;
+            heads.push(head, Extent { source: file.clone(), at });
+        }
+        heads.end_branch();
+        if heads.fill_a_slab() {
+            tree.load_branches(&std::mem::take(&mut heads)).unwrap();
+        }
+    }
+    tree.load_branches(&heads).unwrap();
+    tree
+}
+
+/// The same records, as they come in a snapshot.
+fn pushed(from: &Tree) -> Tree {
+    let (mut tree, mut last_key, mut reader) = (empty(), Vec::new(), BodyReader::default());
+    for (key, facts, body) in from.walk(&[], |key, facts, body| (key.to_vec(), facts, body())) {
+        tree.push(&last_key, &key, facts, reader.read(&body));
+        last_key = key;
     }
     tree
 }
@@ -70,6 +88,7 @@ enum Step {
         new_file: bool,
     },
     Restart,
+    Install,
 }
 
 fn step() -> impl Strategy<Value = (Vec<u8>, Step)> {
@@ -80,6 +99,7 @@ fn step() -> impl Strategy<Value = (Vec<u8>, Step)> {
         2 => (1..12_usize).prop_map(Step::RemoveFrom),
         12 => any::<bool>().prop_map(|new_file| Step::Save { new_file }),
         1 => Just(Step::Restart),
+        1 => Just(Step::Install),
     ];
     (vec(0..3_u8, 0..6), step)
 }
@@ -115,6 +135,7 @@ proptest! {
                     }
                 },
                 Step::Restart => tree = reopened(&tree.write(1, &mut file).unwrap(), &file),
+                Step::Install => (tree, saving) = (pushed(&tree), None),
             }
             let mut reader = BodyReader::default();
             let found = tree.walk(&key, |key, facts, body| {
@@ -122,6 +143,8 @@ proptest! {
             });
             prop_assert!(found.eq(map.clone().split_off(&key)));
             prop_assert!(tree.facts_from(&key).eq(map.range(key.clone()..).map(|(_, (facts, _))| &facts[..])));
+            let odd = tree.matching(|facts| facts.len() == 1).map(|(key, _)| key.to_vec());
+            prop_assert!(odd.eq(map.iter().filter(|(_, (facts, _))| facts.len() == 1).map(|(key, _)| key.clone())));
             prop_assert_eq!(tree.len(), map.len() as u64);
         }
         let records = map.into_iter().map(|(key, (facts, body))| (key, [facts, body].concat()));

@@ -6,19 +6,20 @@
 //! - Pages are split and never merged, so each descends from one page of any earlier version of the tree.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::hint::black_box;
 use std::sync::Arc;
 
 use super::body::{Body, BodyReader, Extent, Location};
 use super::bounds::{Bounds, LowerBound, PAGES_MAX};
+use super::head::{Head, Heads};
 use super::page::{Page, prefetch_counts};
+use super::record::{Expand, Record};
 use super::slab::{self, Cells, SLAB_BYTES};
-use crate::machine::digest;
 use crate::machine::encoding::ShortBytes;
 
-/// A record as snapshots have it: key and value.
-pub(super) type Record = (Vec<u8>, Vec<u8>);
-/// Makes it of the table's tag and a packed key, facts and body.
-pub(super) type ToRecord = fn(u8, &[u8], &[u8], &[u8]) -> Record;
+/// So many records are found in the processor's cache anyway.
+const CACHED_RECORDS: u64 = if cfg!(test) { 2 } else { 1 << 15 };
 
 /// Neighbouring pages. Their bounds are apart, since those change far more seldom and are then not copied.
 #[derive(Clone, Debug)]
@@ -82,13 +83,13 @@ pub(crate) struct Tree {
     /// Those of each branch's first page.
     bounds: Arc<Bounds>,
     len: u64,
-    to_record: ToRecord,
+    expand: Expand,
 }
 
 impl Tree {
-    pub(super) fn new(to_record: ToRecord) -> Self {
+    pub(super) fn new(expand: Expand) -> Self {
         let first = Branch::new(Bounds::new(vec![LowerBound::new()]), vec![Arc::default()]);
-        Self { bounds: first.bounds.clone(), branches: Arc::new(vec![first]), len: 0, to_record }
+        Self { bounds: first.bounds.clone(), branches: Arc::new(vec![first]), len: 0, expand }
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -108,6 +109,26 @@ impl Tree {
 
     fn pages(&self) -> impl Iterator<Item = (&LowerBound, &Arc<Page>)> {
         self.branches.iter().flat_map(|branch| branch.iter())
+    }
+
+    /// Brings the pages of these keys into the processor's cache.
+    ///
+    /// A lookup follows half a dozen pointers and waits for memory at each. Taken a step at a time for all keys, those
+    /// waits overlap.
+    pub(crate) fn prefetch(&self, keys: &mut dyn Iterator<Item = ShortBytes>) {
+        if self.len < CACHED_RECORDS {
+            return;
+        }
+        let keys: Vec<_> =
+            keys.map(|key| (&self.branches[self.bounds.locate(&key)], key)).collect();
+        black_box(
+            keys.iter()
+                .fold(0, |all, (branch, _)| all | branch.bounds.touch() | branch.pages.len()),
+        );
+        let pages: Vec<_> =
+            keys.iter().map(|(branch, key)| &branch.pages[branch.bounds.locate(key)]).collect();
+        black_box(pages.iter().fold(0, |all, page| all | Arc::strong_count(page) | page.bytes()));
+        black_box(pages.iter().fold(0, |all, page| all | page.touch()));
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<(&[u8], Body)> {
@@ -141,8 +162,7 @@ impl Tree {
         body: Option<&[u8]>,
     ) -> Option<ShortBytes> {
         let (at, mut page) = self.locate(key);
-        let branches = Arc::make_mut(&mut self.branches);
-        let branch = &mut branches[at];
+        let branch = &mut Arc::make_mut(&mut self.branches)[at];
         let old = Page::make_mut(&mut branch.pages_mut()[page]).put(key, facts, body);
         self.len += u64::from(old.is_none());
         // Only the half with this record can still be too large.
@@ -153,12 +173,32 @@ impl Tree {
             branch.pages_mut().insert(page + 1, Arc::new(upper));
             page += usize::from(is_upper);
         }
-        if branch.pages.len() > PAGES_MAX {
-            let upper = branch.split();
+        self.split_if_full(at);
+        old
+    }
+
+    /// Adds a record whose key is above `last_key`, the greatest that the tree has. Pages are filled and never split.
+    pub(super) fn push(&mut self, last_key: &[u8], key: &[u8], facts: &[u8], body: &[u8]) {
+        let at = self.branches.len() - 1;
+        let branch = &mut Arc::make_mut(&mut self.branches)[at];
+        let mut last = branch.pages.len() - 1;
+        if !branch.pages[last].has_room_for(key.len() + facts.len(), body.len()) {
+            last += 1;
+            Arc::make_mut(&mut branch.bounds).insert(last, key.into());
+            branch.pages_mut().push(Arc::default());
+        }
+        Page::make_mut(&mut branch.pages_mut()[last]).push(last_key, key, facts, body);
+        self.len += 1;
+        self.split_if_full(at);
+    }
+
+    fn split_if_full(&mut self, at: usize) {
+        if self.branches[at].pages.len() > PAGES_MAX {
+            let branches = Arc::make_mut(&mut self.branches);
+            let upper = branches[at].split();
             Arc::make_mut(&mut self.bounds).insert(at + 1, upper.low().clone());
             branches.insert(at + 1, upper);
         }
-        old
     }
 
     /// Returns the facts it had.
@@ -206,22 +246,70 @@ impl Tree {
         })
     }
 
-    fn records_of<'a>(&'a self, tag: u8, page: &'a Page) -> impl Iterator<Item = Record> + 'a {
-        let (mut cursor, mut reader) = (page.cursor(&[]), BodyReader::default());
-        std::iter::from_fn(move || {
-            let (facts, body) = cursor.advance()?;
-            Some((self.to_record)(tag, &cursor.key, facts, reader.read(&page.body(body))))
-        })
+    /// Keys and facts of the records with such facts. In a page without any, no key is put together.
+    pub(super) fn matching<'a>(
+        &'a self,
+        is_wanted: impl Fn(&[u8]) -> bool + Copy + 'a,
+    ) -> impl Iterator<Item = (ShortBytes, &'a [u8])> + 'a {
+        let pages = self.pages().filter(move |(_, page)| page.facts_from(&[]).any(is_wanted));
+        let records = pages.flat_map(|(_, page)| {
+            let mut cursor = page.cursor(&[]);
+            std::iter::from_fn(move || {
+                cursor.advance().map(|(facts, _)| (cursor.key.clone(), facts))
+            })
+        });
+        records.filter(move |(_, facts)| is_wanted(facts))
     }
 
-    /// Its records in key order.
-    pub(crate) fn records(&self, tag: u8) -> impl Iterator<Item = Record> + '_ {
+    /// Hands the records of a page to `take`, each in `record`.
+    fn visit_page<E>(
+        &self,
+        (tag, page): (u8, &Page),
+        record: &mut Record,
+        mut take: impl FnMut(&Record) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (mut cursor, mut reader) = (page.cursor(&[]), BodyReader::default());
+        while let Some((facts, body)) = cursor.advance() {
+            record.begin(tag);
+            (self.expand)(record, &cursor.key, facts, page.read_body(body, &mut reader));
+            take(record)?;
+        }
+        Ok(())
+    }
+
+    /// Hands its records to `take`, in key order.
+    pub(crate) fn visit<E>(
+        &self,
+        tag: u8,
+        mut take: impl FnMut(&Record) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let record = &mut Record::default();
+        self.pages().try_for_each(|(_, page)| self.visit_page((tag, page), record, &mut take))
+    }
+
+    fn records_of(&self, tag: u8, page: &Page) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let mut records = Vec::new();
+        let Ok(()) = self.visit_page((tag, page), &mut Record::default(), |record| {
+            records.push((record.key.clone(), record.value.clone()));
+            Ok::<_, Infallible>(())
+        });
+        records
+    }
+
+    /// Copies of its records, in key order.
+    pub(crate) fn records(&self, tag: u8) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> + '_ {
         self.pages().flat_map(move |(_, page)| self.records_of(tag, page))
     }
 
     fn hash_of(&self, tag: u8, page: &Page) -> u64 {
-        let term = |(key, value): Record| digest::of_record(&key, &value);
-        *page.hash.get_or_init(|| self.records_of(tag, page).map(term).fold(0, u64::wrapping_add))
+        *page.hash.get_or_init(|| {
+            let mut sum = 0_u64;
+            let Ok(()) = self.visit_page((tag, page), &mut Record::default(), |record| {
+                sum = sum.wrapping_add(record.hash());
+                Ok::<_, Infallible>(())
+            });
+            sum
+        })
     }
 
     /// The hash of its records.
@@ -283,7 +371,7 @@ impl Tree {
         }
         let places = std::mem::take(loose).pages;
         let cells: Vec<_> =
-            places.iter().map(|(at, nth)| &self.branches[*at].pages[*nth].cells).collect();
+            places.iter().map(|(at, nth)| &self.branches[*at].pages[*nth].cells[..]).collect();
         for (cells, (at, nth)) in slab::pack(&cells).into_iter().zip(places) {
             self.set_page((at, nth), self.branches[at].pages[nth].with_cells(cells));
         }
@@ -306,34 +394,34 @@ impl Tree {
         })
     }
 
-    /// Takes the next branch of a directory, as the heads of its pages. `None` if they are not that.
-    pub(crate) fn load_branch(&mut self, heads: Vec<(Vec<u8>, Extent)>) -> Option<()> {
-        let (mut lows, mut pages) =
-            (Vec::with_capacity(heads.len()), Vec::with_capacity(heads.len()));
-        for (head, extent) in heads {
-            let (low, page) = Page::read(&head, extent)?;
-            self.len += u64::from(page.len);
-            lows.push(low);
-            pages.push(Arc::new(page));
-        }
-        let (low, branches) = (lows.first()?.clone(), Arc::make_mut(&mut self.branches));
-        match low.is_empty() {
-            true => {
-                branches.clear();
-                self.bounds = Arc::new(Bounds::new(vec![low]));
+    /// Takes the next branches of a directory, as the heads of their pages. `None` if they are not that.
+    ///
+    /// Their cells become one slab, if they are enough for that.
+    pub(crate) fn load_branches(&mut self, heads: &Heads) -> Option<()> {
+        let pages = heads.iter().map(|(head, _)| Head::read(head)).collect::<Option<Vec<_>>>()?;
+        let cells: Vec<_> = pages.iter().map(|head| head.cells).collect();
+        let cells = match cells.iter().map(|cells| cells.len()).sum::<usize>() >= SLAB_BYTES {
+            true => slab::pack(&cells),
+            false => cells.iter().map(|cells| Cells::Own(cells.to_vec())).collect(),
+        };
+        let mut pages = pages.iter().zip(cells).zip(heads.iter());
+        for count in heads.branches() {
+            let (mut lows, mut branch) = (Vec::with_capacity(count), Vec::with_capacity(count));
+            for ((head, cells), (_, extent)) in pages.by_ref().take(count) {
+                let page = Page::saved(head, cells, extent.clone());
+                self.len += u64::from(page.len);
+                lows.push(LowerBound::from_slice(head.low));
+                branch.push(Arc::new(page));
             }
-            false => Arc::make_mut(&mut self.bounds).insert(branches.len(), low),
-        }
-        branches.push(Branch::new(Bounds::new(lows), pages));
-        // What the branches before it have left without a slab is at their end.
-        let places = self.branches.iter().enumerate().rev().flat_map(|(at, branch)| {
-            branch.pages.iter().enumerate().rev().map(move |(nth, page)| (at, nth, page))
-        });
-        let places = places.take_while(|(.., page)| page.cells.slab().is_none());
-        let mut loose = Loose::default();
-        for (at, nth) in places.map(|(at, nth, _)| (at, nth)).collect::<Vec<_>>().into_iter().rev()
-        {
-            self.gather((at, nth), &mut loose);
+            let (low, branches) = (lows.first()?.clone(), Arc::make_mut(&mut self.branches));
+            match low.is_empty() {
+                true => {
+                    branches.clear();
+                    self.bounds = Arc::new(Bounds::new(vec![low]));
+                }
+                false => Arc::make_mut(&mut self.bounds).insert(branches.len(), low),
+            }
+            branches.push(Branch::new(Bounds::new(lows), branch));
         }
         Some(())
     }

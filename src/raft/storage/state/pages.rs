@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::batching::{BYTES_MAX, Waits};
 use super::failed::{Change, Failed};
 use crate::codec::{self, HEADER_BYTES, Kind};
-use crate::machine::paged::{Extent, Location, PageSink, PageSource, hash_of_head};
+use crate::machine::paged::{Extent, Heads, Location, PageSink, PageSource, hash_of_head};
 use crate::machine::stored::{Loading, SavedPages};
 use crate::machine::{Frozen, hash_of};
 use crate::raft::storage::files::{fatal, sync_dir};
@@ -92,23 +92,30 @@ struct Source {
 }
 
 impl Source {
-    fn read(&self, kind: Kind, offset: u64, len: u32) -> Result<Vec<u8>, Failed> {
+    /// The payload of an envelope, which is read into `buffer`.
+    fn read<'a>(
+        &self,
+        kind: Kind,
+        (offset, len): (u64, u32),
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<&'a [u8], Failed> {
         let damaged = |why: String| {
             Failed::Broken(format!("{} at byte {offset}: {why}", self.path.display()))
         };
-        let mut bytes = vec![0; len as usize];
-        self.file.read_exact_at(&mut bytes, offset).map_err(|why| damaged(why.to_string()))?;
-        codec::open_raw(kind, &bytes).map_err(|why| damaged(why.to_string()))?;
-        bytes.drain(..HEADER_BYTES);
-        Ok(bytes)
+        buffer.resize(len as usize, 0);
+        self.file.read_exact_at(buffer, offset).map_err(|why| damaged(why.to_string()))?;
+        codec::open_raw(kind, buffer).map_err(|why| damaged(why.to_string()))
     }
 
-    fn read_head(&self, at: Location) -> Result<Vec<u8>, Failed> {
-        self.read(Kind::PageHead, at.offset, at.head_len)
+    fn read_head<'a>(&self, at: Location, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], Failed> {
+        self.read(Kind::PageHead, (at.offset, at.head_len), buffer)
     }
 
     fn read_bodies(&self, at: Location) -> Result<Vec<u8>, Failed> {
-        self.read(Kind::PageBodies, at.offset + u64::from(at.head_len), at.bodies_len)
+        let (place, mut bytes) = ((at.offset + u64::from(at.head_len), at.bodies_len), Vec::new());
+        self.read(Kind::PageBodies, place, &mut bytes)?;
+        bytes.drain(..HEADER_BYTES);
+        Ok(bytes)
     }
 }
 
@@ -162,15 +169,22 @@ impl PageFile {
 
     /// Reads the heads of the pages in the directory.
     pub(crate) fn load(&mut self, into: &mut Loading) -> Result<(), Failed> {
-        for (table, pages) in self.directory.branches()? {
+        let (mut heads, mut buffer) = (Heads::default(), Vec::new());
+        let mut branches = self.directory.branches()?.into_iter().peekable();
+        while let Some((table, pages)) = branches.next() {
             // Otherwise later pages would be written where the directory expects these.
             if pages.iter().any(|at| at.offset + size(at) > self.bytes) {
                 return Err(Failed::broken("the file of the state's pages is cut off"));
             }
             self.live_bytes += pages.iter().map(size).sum::<u64>();
-            let heads =
-                pages.into_iter().map(|at| Ok((self.source.read_head(at)?, self.extent(at))));
-            into.take_branch(table, heads.collect::<Result<_, Failed>>()?);
+            for at in pages {
+                heads.push(self.source.read_head(at, &mut buffer)?, self.extent(at));
+            }
+            heads.end_branch();
+            if heads.fill_a_slab() || branches.peek().is_none_or(|(next, _)| *next != table) {
+                into.take_branches(table, &heads);
+                heads.clear();
+            }
         }
         Ok(())
     }
@@ -180,7 +194,7 @@ impl PageFile {
         let pages = directory.branches()?.into_iter().flat_map(|(_, pages)| pages);
         pages.take_while(|_| !stop.load(Ordering::Relaxed)).try_fold(0_u64, |sum, at| {
             self.source.read_bodies(at)?;
-            let hash = hash_of_head(&self.source.read_head(at)?);
+            let hash = hash_of_head(self.source.read_head(at, &mut Vec::new())?);
             Ok(sum.wrapping_add(hash.ok_or_else(|| Failed::broken("a page has no head"))?))
         })
     }

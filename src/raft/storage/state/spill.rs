@@ -12,6 +12,8 @@ use crate::machine::stored::Loading;
 
 /// Bytes of values that are gathered in memory.
 const GATHERED_MAX: usize = if cfg!(test) { 64 << 10 } else { 16 << 20 };
+/// Or this part of all so far, if that is more: each spill looks at every page.
+const GATHERED_PART: usize = 16;
 
 pub(crate) struct Spill {
     dir: PathBuf,
@@ -19,6 +21,7 @@ pub(crate) struct Spill {
     /// A small state needs none.
     file: Option<PageFile>,
     gathered: usize,
+    spilled: usize,
     has_failed: bool,
 }
 
@@ -29,6 +32,7 @@ impl Spill {
             waits: waits.copying(),
             file: None,
             gathered: 0,
+            spilled: 0,
             has_failed: false,
         }
     }
@@ -36,10 +40,10 @@ impl Spill {
     /// Counts a value that was read, and spills once there is enough.
     pub(crate) fn took(&mut self, loading: &mut Loading, bytes: usize) {
         self.gathered += bytes;
-        if self.gathered < GATHERED_MAX || self.has_failed {
+        if self.gathered < GATHERED_MAX.max(self.spilled / GATHERED_PART) || self.has_failed {
             return;
         }
-        self.gathered = 0;
+        self.spilled += std::mem::take(&mut self.gathered);
         if let Err(why) = self.write(loading) {
             tracing::warn!(%why, "the rest of the snapshot stays in memory until the next save point");
             self.has_failed = true;
