@@ -116,8 +116,8 @@ pub const KEYS: &[Key] = &[
     key(
         "snapshot_every_bytes",
         "64MiB",
-        "bytes of log after which a snapshot is built, or as many as the last one has; `off` = entries \
-         alone decide",
+        "bytes of log after which a snapshot is built, or a quarter of the last one if that is more; `off` \
+         = entries alone decide",
     ),
     key(
         "demo_webhook",

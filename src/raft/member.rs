@@ -276,7 +276,7 @@ impl Member {
 
     /// Has a snapshot built, unless one is under way. `false` once Raft has stopped.
     pub(crate) async fn begin_snapshot(&self) -> bool {
-        self.state.demand_snapshot();
+        self.state.snapshots().demand();
         self.raft.trigger().snapshot().await.is_ok()
     }
 

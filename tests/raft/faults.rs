@@ -1,5 +1,7 @@
 //! Leaders that die or hand over, nodes that fall behind, groups that go quiet.
 
+use std::fs;
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -184,6 +186,39 @@ async fn a_learner_that_is_far_behind_catches_up_by_snapshot() {
     assert_eq!(read(&second.node, "k399").await, Some(vec![399u32 as u8; 2000]));
     // And it answers its own callers.
     execute(&second.node, put("mine", b"x", Expect::Absent)).await.unwrap();
+}
+
+/// A follower that installed it would end, and nobody could join.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn m4_a_snapshot_that_is_damaged_under_a_running_leader_is_built_again() {
+    let damages: [fn(&Path, Vec<u8>); 3] = [
+        |path, mut bytes| {
+            let middle = bytes.len() / 2;
+            bytes[middle] ^= 1;
+            fs::write(path, bytes).unwrap();
+        },
+        |path, bytes| fs::write(path, &bytes[..bytes.len() / 2]).unwrap(),
+        |path, _| fs::remove_file(path).unwrap(),
+    ];
+    for damage in damages {
+        let lab = Lab::new();
+        let limits = NodeLimits { snapshot_every_bytes: 1 << 20, ..NodeLimits::default() };
+        let first = start_within(&lab, limits, "n1", Start::Bootstrap).await;
+        // A little more than the bound: one snapshot, in several pieces, and no reason for a second.
+        for number in 0..12 {
+            let row = put(&format!("k{number}"), &vec![number; 100 << 10], Expect::Any);
+            execute(&first.node, row).await.unwrap();
+        }
+        until("the log to be cut", || first.status().purged > 0).await;
+        for file in fs::read_dir(first.dir.join("snapshots")).unwrap() {
+            let path = file.unwrap().path();
+            damage(&path, fs::read(&path).unwrap());
+        }
+        let second =
+            start_within(&lab, limits, "n2", Start::Join(vec![first.address.clone()])).await;
+        converge(&[&first, &second]).await;
+        assert_eq!(read(&second.node, "k3").await, Some(vec![3; 100 << 10]));
+    }
 }
 
 /// By the number of its entries alone it would keep all of them.

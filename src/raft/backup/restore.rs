@@ -163,7 +163,7 @@ async fn seed(
             last_log_id: Some(last),
             last_membership: StoredMembership::new(Some(last), members),
         };
-        let written = Snapshots::open(&path)?.build(&meta, &state);
+        let written = Snapshots::open(&path, None)?.build(&meta, &state);
         written.map_err(OpenError::io(&path, "writing its state"))?;
         let identity = Identity { cluster_id: env::uuid(), node_id, name, peers: Vec::new() };
         let cluster_id = identity.cluster_id;

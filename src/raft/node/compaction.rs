@@ -2,7 +2,7 @@
 //!
 //! Problem: openraft counts entries, and an entry is a hundred bytes or a megabyte of messages: the same
 //! number of them is nothing, or a full disk. Idea: the log counts its bytes. Where more came since the
-//! last snapshot than the bound says, or than that snapshot itself has (a large state is not written for
+//! last snapshot than the bound says, and than a quarter of that snapshot (a large state is not written for
 //! a little log), another one is built; and what lies further back than a quarter of the bound is purged,
 //! the rest being kept for followers that are slightly behind.
 //!
@@ -25,6 +25,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const AGAIN: Duration = Duration::from_secs(120);
 /// What is kept behind the end of the log, as a part of the bound.
 const KEPT_PART: u64 = 4;
+/// The log that a large snapshot waits for, as a part of its size. A restart reads that log and a join applies it.
+const SNAPSHOT_PART: u64 = 4;
 /// How finely it is known where in the log how many bytes end, as a part of the bound.
 const STEP_PART: u64 = 64;
 
@@ -112,8 +114,8 @@ impl Plan {
         let purge = purge.filter(enough);
         let since = found.appended.saturating_sub(self.up_to(folded));
         let waits = self.asked.is_some_and(|asked| now - asked < AGAIN);
-        let grown = since >= self.bound.max(size) && found.last > folded;
-        // A snapshot was lost, and the records on disk had more: nobody who needs what is purged could join.
+        let grown = since >= self.bound.max(size / SNAPSHOT_PART) && found.last > folded;
+        // A snapshot was lost or damaged, and the records on disk had more: nobody who needs what is purged could join.
         let build = (grown || found.purged > folded) && !waits;
         if build {
             self.asked = Some(now);
@@ -125,14 +127,8 @@ impl Plan {
 /// Keeps the log below its bound for as long as the node runs.
 pub(crate) async fn watch(member: Arc<Member>, bound: u64) {
     let purged = || member.log.last_purged().map_or(0, |purged| purged.index);
-    let folded = member.state.snapshot().map_or(0, |(folded, _)| folded);
-    if bound == 0 {
-        if purged() > folded && !member.begin_snapshot().await {
-            tracing::debug!("Raft ended before it built the snapshot that is missing");
-        }
-        return;
-    }
-    let mut plan = Plan::new(bound, purged());
+    // Without a bound, it still replaces a snapshot that is lost.
+    let mut plan = Plan::new(if bound == 0 { u64::MAX } else { bound }, purged());
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let (last, appended) = member.log.appended();
@@ -202,7 +198,7 @@ mod tests {
     #[test]
     fn m3_a_large_state_is_not_written_for_a_little_log() {
         let mut plan = Plan::new(BOUND, 0);
-        let size = 5 * BOUND;
+        let size = 5 * BOUND * SNAPSHOT_PART;
         for last in (2..=384).step_by(2) {
             let todo = plan.look(found(last, 0, Some((64, size))), after(last));
             assert_eq!(todo.build, last == 384, "{last}");

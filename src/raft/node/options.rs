@@ -88,7 +88,7 @@ pub struct NodeLimits {
     pub commands_waiting_max: usize,
     /// Log entries after which a snapshot is built.
     pub snapshot_every: u64,
-    /// Bytes of log after which a snapshot is built, or as many as the last one has where that is more;
+    /// Bytes of log after which a snapshot is built, or a quarter of the last one if that is more;
     /// 0 = entries alone decide.
     pub snapshot_every_bytes: u64,
     /// Log entries kept behind a snapshot, so that a follower slightly behind needs none.

@@ -180,7 +180,7 @@ impl NodeState {
             Levels::new(self.options.command_level),
         );
         let settings = settings(&timing, &limits).map_err(NodeError::Options)?;
-        let network = Network::new(peers.clone(), timing);
+        let network = Network::new(peers.clone(), state.snapshots().clone(), timing);
         let raft = Raft::new(identity.node_id, settings, network, log.clone(), state.clone());
         let raft = raft.await.map_err(|error| match state.halted() {
             Some(why) => NodeError::Halted { why },

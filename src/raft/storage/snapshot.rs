@@ -5,8 +5,8 @@
 //! ```
 //!
 //! A file that carries its name is whole: it was written (or received) under another one, synced
-//! and renamed. Its checksum is read again at every opening all the same, because a leader whose
-//! snapshot is damaged could never bring a follower up.
+//! and renamed. A disk may damage it later, and then a leader could never bring a follower up. So its checksum is
+//! read before a start relies on it, while it is sent, and by the scrub. One that fails is built again.
 
 use std::fs::File;
 use std::io::{BufReader, Read, Write};
@@ -23,7 +23,7 @@ use super::{files, large_file};
 use crate::codec;
 use crate::codec::Kind;
 use crate::machine::{Frozen, LoadError, Machine};
-use crate::raft::types::{SnapshotFile, SnapshotMeta, TypeConfig};
+use crate::raft::types::{LogId, SnapshotFile, SnapshotMeta, TypeConfig};
 
 /// A snapshot as openraft passes it around.
 pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>;
@@ -48,11 +48,15 @@ pub(crate) struct Snapshots {
     log_bytes: AtomicU64,
     /// Whether the next one is to be built whatever it costs.
     is_demanded: AtomicBool,
+    /// The newest was found damaged. It stays the newest until it is replaced, since Raft ends if it finds none.
+    is_damaged: AtomicBool,
 }
 
 impl Snapshots {
     /// Finds the newest whole snapshot. What is damaged is set aside under another name.
-    pub(crate) fn open(root: &Path) -> Result<Self, OpenError> {
+    ///
+    /// A start needs none that is no newer than the save point at `saved`, so of such a one it reads only the head.
+    pub(crate) fn open(root: &Path, saved: Option<LogId>) -> Result<Self, OpenError> {
         let dir = root.join("snapshots");
         let list = || {
             files::create_dir(&dir)?;
@@ -71,7 +75,13 @@ impl Snapshots {
         let files = list().map_err(OpenError::io(&dir, "listing the snapshots"))?;
         let mut current = None;
         for path in files.into_iter().rev() {
-            match verify(&path) {
+            let found = describe(&path).and_then(|found| {
+                if saved.is_none() || found.meta.last_log_id > saved {
+                    verify(&found.snapshot, &AtomicBool::new(false))?;
+                }
+                Ok(found)
+            });
+            match found {
                 Ok(snapshot) => {
                     current = Some(snapshot);
                     break;
@@ -83,8 +93,37 @@ impl Snapshots {
                 }
             }
         }
-        let (half, log_bytes, is_demanded) = Default::default();
-        Ok(Self { dir, current: Mutex::new(current), half, log_bytes, is_demanded })
+        let (half, log_bytes, is_demanded, is_damaged) = Default::default();
+        Ok(Self { dir, current: Mutex::new(current), half, log_bytes, is_demanded, is_damaged })
+    }
+
+    /// Reads the newest to its end, or until `stop`. Blocking.
+    pub(crate) fn scrub(&self, stop: &AtomicBool) {
+        if let Some(Snapshot { snapshot, .. }) = self.whole()
+            && let Err(error) = verify(&snapshot, stop)
+        {
+            self.report(&snapshot, &error);
+        }
+    }
+
+    /// A file could not be read. If that is its own fault and it is the newest, it is built again.
+    pub(crate) fn report(&self, file: &SnapshotFile, error: &io::Error) {
+        let is_damage =
+            matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound)
+                || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error());
+        let current = self.current.lock();
+        if is_damage
+            && current.as_ref().is_some_and(|current| current.snapshot.path == file.path)
+            && !self.is_damaged.swap(true, Ordering::Relaxed)
+        {
+            let path = file.path.display();
+            tracing::error!(%error, %path, "the snapshot is damaged and is built again; look at the disk");
+        }
+    }
+
+    /// Whether a start from the newest would take seconds.
+    pub(crate) fn is_large(&self) -> bool {
+        self.current().is_some_and(|current| current.snapshot.bytes > LARGE_BYTES)
     }
 
     /// Counts an entry that was applied.
@@ -114,20 +153,24 @@ impl Snapshots {
         self.current.lock().clone()
     }
 
+    /// The newest, unless it is known to be damaged.
+    pub(crate) fn whole(&self) -> Option<Snapshot> {
+        self.current.lock().clone().filter(|_| !self.is_damaged.load(Ordering::Relaxed))
+    }
+
     /// About how many bytes building this one writes: as many as the last one has, and more than there
     /// were of one that did not fit.
     pub(crate) fn bytes_to_build(&self, meta: &SnapshotMeta) -> u64 {
-        let current = self.current();
-        if current.as_ref().is_some_and(|current| current.meta.last_log_id == meta.last_log_id) {
+        if self.whole().is_some_and(|current| current.meta.last_log_id == meta.last_log_id) {
             return 0;
         }
-        let last = current.map_or(0, |current| current.snapshot.bytes);
+        let last = self.current().map_or(0, |current| current.snapshot.bytes);
         last.max(self.half.load(Ordering::Relaxed))
     }
 
     /// Writes a state as the newest snapshot. Blocking.
     pub(crate) fn build(&self, meta: &SnapshotMeta, state: &Frozen) -> io::Result<Snapshot> {
-        if let Some(current) = self.current()
+        if let Some(current) = self.whole()
             && current.meta.last_log_id == meta.last_log_id
         {
             return Ok(current);
@@ -180,8 +223,9 @@ impl Snapshots {
         files::rename(beside, &path)?;
         let snapshot = Snapshot { meta: meta.clone(), snapshot: SnapshotFile { path, bytes } };
         let mut current = self.current.lock();
-        if current.as_ref().is_none_or(|current| current.meta.last_log_id < meta.last_log_id) {
-            let before = current.replace(snapshot.clone());
+        if current.as_ref().is_none_or(|current| current.meta.last_log_id <= meta.last_log_id) {
+            let was_damaged = self.is_damaged.swap(false, Ordering::Relaxed);
+            let before = current.replace(snapshot.clone()).filter(|_| !was_damaged);
             drop(current);
             self.prune(&[Some(&snapshot), before.as_ref()]);
         }
@@ -254,21 +298,56 @@ pub(crate) fn read(from: impl Read, mut spill: Spill) -> io::Result<(SnapshotMet
     Ok((meta, machine))
 }
 
-/// Checks a file without taking the state out of it.
-fn verify(path: &Path) -> io::Result<Snapshot> {
-    let file = File::open(path)?;
-    let bytes = file.metadata()?.len();
-    let mut from = Summed { inner: BufReader::with_capacity(1 << 18, file), crc: 0 };
-    let meta = head(&mut from)?;
-    let mut left = bytes.saturating_sub(4 + from.read_so_far()?);
-    let mut buffer = vec![0; 1 << 18];
-    while left > 0 {
-        let part = usize::try_from(left).unwrap_or(usize::MAX).min(buffer.len());
-        from.read_exact(&mut buffer[..part])?;
-        left -= part as u64;
+/// What a file says of itself.
+fn describe(path: &Path) -> io::Result<Snapshot> {
+    let mut file = File::open(path)?;
+    let snapshot = SnapshotFile { path: path.to_owned(), bytes: file.metadata()?.len() };
+    Ok(Snapshot { meta: head(&mut file)?, snapshot })
+}
+
+/// Checks a file without taking the state out of it. What comes after a `stop` is taken to be whole.
+fn verify(snapshot: &SnapshotFile, stop: &AtomicBool) -> io::Result<()> {
+    let (mut file, mut buffer) = (File::open(&snapshot.path)?, vec![0; 1 << 18]);
+    let mut check = Check::of(snapshot);
+    while !check.is_done() && !stop.load(Ordering::Relaxed) {
+        let read = file.read(&mut buffer)?;
+        check.take(&buffer[..read])?;
     }
-    check_end(from)?;
-    Ok(Snapshot { meta, snapshot: SnapshotFile { path: path.to_owned(), bytes } })
+    Ok(())
+}
+
+/// Checks a file as its pieces pass.
+#[derive(Debug)]
+pub(crate) struct Check {
+    left: u64,
+    crc: u32,
+}
+
+impl Check {
+    /// The CRC-32C of any bytes that are followed by their own.
+    const WHOLE: u32 = 0x4867_4bc7;
+
+    pub(crate) fn of(file: &SnapshotFile) -> Self {
+        Self { left: file.bytes, crc: 0 }
+    }
+
+    fn is_done(&self) -> bool {
+        self.left == 0
+    }
+
+    /// Takes the next piece; an empty one is the end of the file. Of a damaged file it refuses the last.
+    pub(crate) fn take(&mut self, piece: &[u8]) -> io::Result<()> {
+        self.crc = crc32c::crc32c_append(self.crc, piece);
+        let may_be_left =
+            |left: &u64| if *left == 0 { self.crc == Self::WHOLE } else { !piece.is_empty() };
+        let left = self.left.checked_sub(piece.len() as u64).filter(may_be_left);
+        self.left = left.ok_or_else(not_whole)?;
+        Ok(())
+    }
+}
+
+fn not_whole() -> io::Error {
+    invalid("the snapshot's checksum is wrong, or it is cut off")
 }
 
 fn check_end(mut from: Summed<impl Read>) -> io::Result<()> {
@@ -276,7 +355,7 @@ fn check_end(mut from: Summed<impl Read>) -> io::Result<()> {
     let mut end = Vec::new();
     from.inner.read_to_end(&mut end)?;
     if end != expected.to_le_bytes() {
-        return Err(invalid("the snapshot's checksum is wrong, or it is cut off"));
+        return Err(not_whole());
     }
     Ok(())
 }
@@ -285,13 +364,6 @@ fn check_end(mut from: Summed<impl Read>) -> io::Result<()> {
 struct Summed<T> {
     inner: T,
     crc: u32,
-}
-
-impl Summed<BufReader<File>> {
-    fn read_so_far(&mut self) -> io::Result<u64> {
-        use std::io::Seek;
-        self.inner.stream_position()
-    }
 }
 
 impl<T: Write> Write for Summed<T> {
@@ -321,7 +393,7 @@ mod tests {
     #[test]
     fn r5_a_large_snapshot_waits_for_log_in_proportion_unless_it_is_demanded() {
         let root = tempfile::tempdir().unwrap();
-        let snapshots = Snapshots::open(root.path()).unwrap();
+        let snapshots = Snapshots::open(root.path(), None).unwrap();
         snapshots.build(&SnapshotMeta::default(), &Machine::default().freeze()).unwrap();
         assert!(snapshots.take_turn(), "a small one goes by entries alone");
         let bytes = 10 * LARGE_BYTES;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use axum::http::{HeaderValue, StatusCode};
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use futures_util::{FutureExt, Stream};
+use futures_util::{FutureExt, Stream, StreamExt};
 use openraft::errors::{
     NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
 };
@@ -36,6 +36,7 @@ use super::wire::SnapshotStart;
 use super::{replication, wire};
 use crate::codec::Kind;
 use crate::raft::node::options::Timing;
+use crate::raft::storage::snapshot::{Check, Snapshots};
 use crate::raft::types::{Peer, SnapshotFile, TypeConfig, Vote};
 use crate::types::NodeId;
 
@@ -47,17 +48,19 @@ pub(crate) const HELD: &str = "botmesh-held";
 #[derive(Clone, Debug)]
 pub(crate) struct Network {
     peers: Arc<Peers>,
+    snapshots: Arc<Snapshots>,
     timing: Timing,
 }
 
 impl Network {
-    pub(crate) fn new(peers: Arc<Peers>, timing: Timing) -> Self {
-        Self { peers, timing }
+    pub(crate) fn new(peers: Arc<Peers>, snapshots: Arc<Snapshots>, timing: Timing) -> Self {
+        Self { peers, snapshots, timing }
     }
 
     fn link(&self, lane: TrafficClass, target: NodeId, node: &Peer) -> Link {
         Link {
             peers: self.peers.clone(),
+            snapshots: self.snapshots.clone(),
             timing: self.timing,
             lane,
             target,
@@ -94,6 +97,7 @@ fn asks_for_held(entries: &Append) -> bool {
 #[derive(Debug)]
 pub(crate) struct Link {
     peers: Arc<Peers>,
+    snapshots: Arc<Snapshots>,
     timing: Timing,
     lane: TrafficClass,
     target: NodeId,
@@ -283,16 +287,30 @@ pub(crate) fn chunks(
     })
 }
 
-/// The head and behind it the file.
-async fn body(mut head: Vec<u8>, file: &std::path::Path) -> std::io::Result<reqwest::Body> {
+/// The head and behind it the file. A damaged one is cut off, so that the follower, whose Raft it would end, refuses it.
+async fn body(
+    mut head: Vec<u8>,
+    file: &SnapshotFile,
+    snapshots: &Arc<Snapshots>,
+) -> std::io::Result<reqwest::Body> {
     #[cfg(feature = "test-util")]
     if crate::env::seeded::is_on() {
-        head.extend(std::fs::read(file)?);
+        head.extend(std::fs::read(&file.path)?);
         return Ok(head.into());
     }
-    let source = tokio::fs::File::open(file).await?;
+    if snapshots.whole().is_none() {
+        return Err(std::io::Error::other("it is damaged, and is being built again"));
+    }
+    let source = tokio::fs::File::open(&file.path).await;
+    let source = source.inspect_err(|error| snapshots.report(file, error))?;
+    let (mut check, file, snapshots) = (Check::of(file), file.clone(), snapshots.clone());
+    let end = futures_util::stream::iter([Ok(bytes::Bytes::new())]);
+    let pieces = chunks(source).chain(end).map(move |piece| {
+        let checked = piece.and_then(|piece| check.take(&piece).map(|()| piece));
+        checked.inspect_err(|error| snapshots.report(&file, error))
+    });
     let head = futures_util::stream::iter([Ok(bytes::Bytes::from(std::mem::take(&mut head)))]);
-    Ok(reqwest::Body::wrap_stream(futures_util::StreamExt::chain(head, chunks(source))))
+    Ok(reqwest::Body::wrap_stream(head.chain(pieces)))
 }
 
 impl Link {
@@ -312,7 +330,7 @@ impl Link {
         let head = wire::seal(Kind::Request, &self.peers.header(self.target), &start);
         let mut first = (head.len() as u32).to_le_bytes().to_vec();
         first.extend_from_slice(&head);
-        let body = body(first, &file.path).await.map_err(broken)?;
+        let body = body(first, &file, &self.snapshots).await.map_err(broken)?;
         let within = snapshot_deadline(file.bytes);
         let request = self
             .peers

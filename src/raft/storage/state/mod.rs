@@ -115,7 +115,7 @@ impl Default for StateOptions {
 /// What a data directory has of the state. Reading it needs no log.
 pub(crate) struct StoredState {
     options: StateOptions,
-    snapshots: Snapshots,
+    snapshots: Arc<Snapshots>,
     /// Damage is dealt with once the log is open: a quarantine has to keep both as they were.
     records: Option<Result<Opened, Failed>>,
     scrubs: Arc<Scrubs>,
@@ -129,13 +129,15 @@ impl StoredState {
         options: StateOptions,
         disk: Option<Arc<DiskSpace>>,
     ) -> Result<Self, OpenError> {
-        let snapshots = Snapshots::open(dir.root())?;
         let scrubs = Arc::new(Scrubs::default());
         let waits = Waits::new(disk, scrubs.stop.clone());
         let records = options
             .saves
             .then(|| Disk::open(dir.root(), options.cache_bytes, &waits))
             .transpose()?;
+        let saved = records.iter().flatten().find_map(|opened| opened.state.as_ref());
+        let snapshots = Snapshots::open(dir.root(), saved.and_then(|(at, _)| at.last_applied))?;
+        let snapshots = Arc::new(snapshots);
         Ok(Self { options, snapshots, records, scrubs, waits })
     }
 }
@@ -245,6 +247,7 @@ impl StateStore {
                 every: options.cut_every,
                 scrub_every: options.scrub_every,
                 scrubs: scrubs.clone(),
+                snapshots: snapshots.clone(),
                 _dir: dir.clone(),
             };
             std::thread::Builder::new()
@@ -259,7 +262,7 @@ impl StateStore {
             ending,
             hook,
             marks: Arc::default(),
-            snapshots: Arc::new(snapshots),
+            snapshots,
             #[cfg(test)]
             flushed,
             cut_bytes: options.cut_bytes,
@@ -279,15 +282,14 @@ impl StateStore {
         look(&self.shared.replica.read().machine)
     }
 
-    /// Up to where the newest snapshot goes, and how many bytes it has.
+    /// Up to where the newest snapshot goes, and how many bytes it has. A damaged one counts as none.
     pub(crate) fn snapshot(&self) -> Option<(u64, u64)> {
-        let current = self.shared.snapshots.current()?;
+        let current = self.shared.snapshots.whole()?;
         Some((current.meta.last_log_id?.index, current.snapshot.bytes))
     }
 
-    /// The next snapshot that Raft asks for is built however little has changed.
-    pub(crate) fn demand_snapshot(&self) {
-        self.shared.snapshots.demand();
+    pub(crate) fn snapshots(&self) -> &Arc<Snapshots> {
+        &self.shared.snapshots
     }
 
     /// The state without the store.
@@ -499,6 +501,10 @@ impl RaftStateMachine<TypeConfig> for StateStore {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         let (meta, state) = self.snapshot_meta();
+        if self.shared.snapshots.is_large() {
+            // A start begins from the newer of the two, and takes many times as long from a snapshot.
+            self.ask(Ask(None));
+        }
         let (snapshots, waits) = (self.shared.snapshots.clone(), self.shared.waits.clone());
         Builder { snapshots, waits, meta, state }
     }

@@ -14,7 +14,8 @@
 //! Nothing reads those records until a restart, so what a disk does to them meanwhile would be found
 //! when they are needed. Hence the *scrub*: now and then they are all read again and compared with
 //! the machine they were written from. What differs is written anew from memory. Bodies are not there:
-//! if they are damaged, the process ends and the next one begins from snapshot and log.
+//! if they are damaged, the process ends and the next one begins from snapshot and log. So the snapshot is
+//! scrubbed, too, and soon after a start, which has not read it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -34,6 +35,7 @@ use crate::machine::Frozen;
 use crate::machine::stored::SavedPages;
 use crate::raft::storage::data_dir::DataDir;
 use crate::raft::storage::files::fatal;
+use crate::raft::storage::snapshot::Snapshots;
 use crate::raft::types::LogId;
 
 /// How much nicer what writes the state is: it gets a tenth of the share of what serves.
@@ -64,6 +66,7 @@ pub(crate) struct Saver {
     pub(crate) every: Duration,
     pub(crate) scrub_every: Duration,
     pub(crate) scrubs: Arc<Scrubs>,
+    pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) _dir: DataDir,
 }
 
@@ -78,6 +81,7 @@ impl Saver {
     fn serve(&mut self, asks: &Receiver<Ask>) {
         let mut due = Instant::now() + self.every;
         let mut scrub_due = Instant::now() + self.scrub_every;
+        let mut has_read_snapshot = false;
         loop {
             match asks.recv_timeout(due.saturating_duration_since(Instant::now())) {
                 Ok(Ask(done)) => {
@@ -90,7 +94,11 @@ impl Saver {
             }
             if Instant::now() >= scrub_due {
                 self.scrub();
-                scrub_due = Instant::now() + self.scrub_every;
+                (scrub_due, has_read_snapshot) = (Instant::now() + self.scrub_every, false);
+            }
+            if !std::mem::replace(&mut has_read_snapshot, true) {
+                let (snapshots, stop) = (self.snapshots.clone(), self.scrubs.stop.clone());
+                self.writing(false, |_| snapshots.scrub(&stop));
             }
             due = Instant::now() + self.every;
         }

@@ -1,6 +1,7 @@
 pub(crate) mod openings;
 mod pages;
 pub(crate) mod rewrite;
+mod snapshots;
 pub(crate) mod staging;
 
 use std::path::Path;
@@ -507,6 +508,7 @@ fn case_o6_a_record_that_changed_on_the_disk_is_found_and_written_anew() {
         every: Duration::MAX,
         scrub_every: Duration::MAX,
         scrubs: Arc::default(),
+        snapshots: Arc::new(Snapshots::open(root.path(), None).unwrap()),
         _dir: stamped(root.path()),
     };
     saver.scrub();

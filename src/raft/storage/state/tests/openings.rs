@@ -14,6 +14,7 @@ use crate::raft::storage::disk_space::DiskSpace;
 use crate::raft::storage::files::OpenError;
 use crate::raft::storage::log::{LogOptions, LogStore, test_log_id};
 use crate::raft::storage::small_disk::SmallDisk;
+use crate::raft::storage::snapshot::Snapshots;
 use crate::raft::storage::state::StateStore;
 use crate::raft::storage::state::batching::Waits;
 use crate::raft::storage::state::disk::Disk;
@@ -130,6 +131,7 @@ fn saver(dir: &DataDir, machine: Machine, disk: Option<Disk>, rewrite: Rewrite) 
         every: Duration::MAX,
         scrub_every: Duration::MAX,
         scrubs: Arc::default(),
+        snapshots: Arc::new(Snapshots::open(dir.root(), None).unwrap()),
         _dir: dir.clone(),
     }
 }
