@@ -51,6 +51,7 @@ pub mod group;
 pub mod http;
 #[doc(hidden)]
 pub mod machine;
+mod memory;
 pub mod provider;
 pub mod raft;
 pub mod remote;

@@ -16,8 +16,6 @@ pub(crate) mod encryption;
 pub(crate) mod failure;
 pub(crate) mod frame;
 pub(crate) mod health;
-#[cfg(feature = "mimalloc")]
-mod memory;
 pub(crate) mod node_args;
 pub(crate) mod nodes;
 pub(crate) mod operate;

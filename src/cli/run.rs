@@ -73,8 +73,7 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     // kernel that cannot say so has none.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let mut builder = tokio::runtime::Builder::new_multi_thread();
-    #[cfg(feature = "mimalloc")]
-    super::memory::give_back(&mut builder);
+    crate::memory::give_back(&mut builder);
     let runtime = builder.enable_all().build();
     runtime.map_err(|error| Failure::Other(format!("cannot start a runtime: {error}")))
 }

@@ -79,6 +79,12 @@ pub(crate) fn open_sled(
     Ok(Ok((db, file)))
 }
 
+/// Frees pages and buffers that sled has replaced. It does so only on the side of later calls, a few at a time.
+pub(crate) fn free_garbage() {
+    const ROUNDS: usize = 64;
+    (0..ROUNDS).for_each(|_| sled::pin().flush());
+}
+
 /// Makes sled keep to the size of its cache while records are written or read in order.
 ///
 /// Each of the cache's 256 shards evicts only after 64 accesses. A leaf of a log is touched a few times in its life, so
@@ -90,7 +96,7 @@ pub(crate) struct Evictor {
 
 impl Evictor {
     /// What a leaf of the log holds.
-    const LEAF_BYTES: usize = 48 << 10;
+    const LEAF_BYTES: usize = 24 << 10;
     const ACCESSES: usize = 64;
 
     /// Counts a record. Whether its key is to be given to [`Evictor::evict`] once sled has it.

@@ -22,8 +22,8 @@ use crate::codec::{DecodeError, HEADER_BYTES, Kind};
 use crate::raft::types::{Entry, LogId};
 
 /// The body of a chunk or part. sled keeps 256 leaves of eight records in memory, however small its cache is.
-/// With its heads a record fits 8 KiB; an allocator would round a byte more up by a quarter.
-pub(crate) const CHUNK_BYTES: usize = (8 << 10) - 128;
+/// With its heads a record fits 4 KiB; an allocator would round a byte more up by a quarter.
+pub(crate) const CHUNK_BYTES: usize = (4 << 10) - 128;
 /// An entry that would have more parts has larger ones, so that it stays within one batch of sled's.
 const PARTS: usize = 256;
 /// The largest of those.

@@ -17,20 +17,22 @@ use super::chunk::{Base, Builder, key};
 use super::recover::Recovered;
 use super::view::View;
 use super::{chunk, recover, tail};
-use crate::codec;
 use crate::codec::Kind;
 use crate::raft::storage::files::fatal;
 use crate::raft::storage::marker::{Durable, Marker, TailFrom};
 use crate::raft::storage::sled_db;
 use crate::raft::storage::sled_db::{Evictor, guarded};
 use crate::raft::types::{LogId, Vote};
+use crate::{codec, memory};
 
 /// Keys inserted in one batch (large batches cost memory and disk out of proportion).
 const INSERTS_MAX: usize = 300;
 /// Bytes of one batch.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Keys removed between two syncs while sweeping.
-const SWEEP_KEYS_MAX: usize = 64;
+const SWEEP_KEYS_MAX: usize = 96;
+/// Entries that sled has and that stay in the view while few others come.
+const IDLE_RECENT_BYTES: usize = 256 << 10;
 
 /// A request to the keeper.
 pub(crate) enum Work {
@@ -170,7 +172,12 @@ impl SledWriter {
                 Err(RecvTimeoutError::Disconnected) => return None,
             }
         }
-        work.recv().ok()
+        memory::recv(work, || {
+            if let Some(view) = &self.view {
+                view.lock().shrink(IDLE_RECENT_BYTES);
+            }
+            sled_db::free_garbage();
+        })
     }
 
     /// Where the log ends.

@@ -82,7 +82,7 @@ impl Default for LogOptions {
     fn default() -> Self {
         Self {
             recent_bytes_max: 4 << 20,
-            cache_bytes: 8 << 20,
+            cache_bytes: 1 << 20,
             read_bytes_max: 1 << 20,
             tail_half_bytes: 2 << 20,
         }

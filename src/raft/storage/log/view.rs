@@ -189,7 +189,12 @@ impl View {
             return;
         }
         self.stored_next = self.stored_next.max(next);
-        while self.recent_bytes > self.recent_bytes_max && self.recent_first < self.stored_next {
+        self.shrink(self.recent_bytes_max);
+    }
+
+    /// Lets go of the oldest entries above so many bytes, as far as sled has them.
+    pub(crate) fn shrink(&mut self, bytes_max: usize) {
+        while self.recent_bytes > bytes_max && self.recent_first < self.stored_next {
             let Some(entry) = self.recent.pop_front() else { break };
             self.recent_bytes -= size(&entry);
             self.recent_first += 1;

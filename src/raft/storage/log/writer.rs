@@ -15,12 +15,12 @@ use super::chunk;
 use super::keeper::{Work, or_die};
 use super::stall::Stall;
 use super::tail::{Begin, Tail};
-use crate::codec;
 use crate::raft::storage::data_dir::DataDir;
 use crate::raft::storage::files::fatal;
 use crate::raft::storage::marker::Durable;
 use crate::raft::timeline::{self, Stage};
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
+use crate::{codec, memory};
 
 /// Requests that one sync may serve.
 const DRAIN_OPS_MAX: usize = 4096;
@@ -125,7 +125,7 @@ impl Writer {
     pub(crate) fn run(mut self, ops: &Receiver<Op>) {
         // A panic in here leaves requests unanswered for ever.
         let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            while let Ok(op) = ops.recv() {
+            while let Some(op) = memory::recv(ops, || ()) {
                 self.take(op);
                 for _ in 1..DRAIN_OPS_MAX {
                     if self.body.len() > DRAIN_BYTES_MAX {

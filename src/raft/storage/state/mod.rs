@@ -104,7 +104,7 @@ impl Default for StateOptions {
             cut_every: Duration::from_secs(30),
             cut_bytes: 64 << 20,
             scrub_every: Duration::from_secs(60 * 60),
-            cache_bytes: 8 << 20,
+            cache_bytes: 1 << 20,
             level: LEVEL,
             rewrite_above: 64 << 20,
             saves: true,

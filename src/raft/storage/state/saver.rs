@@ -33,8 +33,10 @@ use super::replica::Replica;
 use super::rewrite::Rewrite;
 use crate::machine::Frozen;
 use crate::machine::stored::SavedPages;
+use crate::memory;
 use crate::raft::storage::data_dir::DataDir;
 use crate::raft::storage::files::fatal;
+use crate::raft::storage::sled_db;
 use crate::raft::storage::snapshot::Snapshots;
 use crate::raft::types::LogId;
 
@@ -100,6 +102,8 @@ impl Saver {
                 let (snapshots, stop) = (self.snapshots.clone(), self.scrubs.stop.clone());
                 self.writing(false, |_| snapshots.scrub(&stop));
             }
+            sled_db::free_garbage();
+            memory::collect();
             due = Instant::now() + self.every;
         }
     }

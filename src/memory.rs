@@ -1,0 +1,57 @@
+//! Gives freed memory back to the system.
+//!
+//! mimalloc does that only on the side of further allocations, and each thread only for its own heap. So a node that
+//! has gone quiet after a burst or a start would keep its peak for good.
+
+#![allow(unsafe_code, reason = "the allocator's crate has no safe form of these two calls")]
+
+use std::cell::Cell;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+const COLLECT_EVERY: Duration = Duration::from_secs(5);
+/// A thread that has waited for so long is idle.
+const IDLE_AFTER: Duration = Duration::from_secs(2);
+
+/// To be called before the runtime's threads exist. It does no harm if another allocator is in use.
+pub(crate) fn give_back(runtime: &mut tokio::runtime::Builder) {
+    #[cfg(feature = "mimalloc")]
+    if std::env::var_os("MIMALLOC_PURGE_DELAY").is_none() {
+        /// `mi_option_purge_delay` of mimalloc 2 and 3, for which the crate has no name.
+        const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+        // SAFETY: it stores one integer, and ignores an option that it does not know.
+        unsafe { libmimalloc_sys::mi_option_set(PURGE_DELAY, 0) };
+    }
+    runtime.on_thread_park(collect_if_due);
+}
+
+/// Gives back what is free in the heap of this thread, whoever has freed it.
+pub(crate) fn collect() {
+    // SAFETY: it takes no pointer and may be called by any thread at any time.
+    #[cfg(feature = "mimalloc")]
+    unsafe {
+        libmimalloc_sys::mi_collect(true);
+    }
+}
+
+fn collect_if_due() {
+    thread_local!(static DUE: Cell<Instant> = Cell::new(Instant::now()));
+    let now = Instant::now();
+    if now >= DUE.get() {
+        DUE.set(now + COLLECT_EVERY);
+        collect();
+    }
+}
+
+/// Waits for a thread's next work; `None` once the senders are gone. If that takes long, it first has `let_go` free
+/// what only speeds work up, and collects.
+pub(crate) fn recv<T>(work: &Receiver<T>, let_go: impl FnOnce()) -> Option<T> {
+    match work.recv_timeout(IDLE_AFTER) {
+        Err(RecvTimeoutError::Timeout) => {
+            let_go();
+            collect();
+            work.recv().ok()
+        }
+        received => received.ok(),
+    }
+}
