@@ -218,6 +218,9 @@ async fn m4_a_snapshot_that_is_damaged_under_a_running_leader_is_built_again() {
             start_within(&lab, limits, "n2", Start::Join(vec![first.address.clone()])).await;
         converge(&[&first, &second]).await;
         assert_eq!(read(&second.node, "k3").await, Some(vec![3; 100 << 10]));
+        // Their directories go with this round.
+        second.crash().await;
+        first.crash().await;
     }
 }
 
