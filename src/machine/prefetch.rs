@@ -1,6 +1,7 @@
 //! Brings what a batch is going to look up into the processor's cache. It decides nothing.
 //!
-//! Chats speak at random, so each command finds its queue and its pages outside the cache, and an apply mostly waits for memory.
+//! Chats speak at random, so each command finds its queue and its pages outside the cache, and an apply mostly waits
+//! for memory.
 
 use super::command::{Admit, Authority, Command, Op, QueueKind};
 use super::dedupe::digest_with_chat;

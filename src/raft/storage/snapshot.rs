@@ -106,7 +106,8 @@ impl Snapshots {
         }
     }
 
-    /// A file could not be read. If that is its own fault and it is the newest, it is built again.
+    /// A file could not be read. If that is its own fault and it is the newest, it counts as lost, and is
+    /// built again once the log no longer has what it holds.
     pub(crate) fn report(&self, file: &SnapshotFile, error: &io::Error) {
         let is_damage =
             matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound)
