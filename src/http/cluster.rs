@@ -18,7 +18,7 @@ use super::coordination::api;
 use super::error::ApiError;
 use super::gate::Gate;
 use super::metrics::{Requests, Text};
-use super::{console, coordination, gate, metrics, remote};
+use super::{console, coordination, metrics, remote};
 use crate::group::{Group, look};
 use crate::machine::Machine;
 use crate::raft::Secret;
@@ -62,8 +62,7 @@ pub fn router(parts: Parts) -> Router {
     let gate = Gate::new(calls_max);
     let requests = Requests::default();
     let remote = remote::router(group.clone(), options.stop.clone());
-    let api = coordination::router_with(group.clone(), options)
-        .layer(from_fn_with_state(gate.clone(), gate::admit));
+    let api = coordination::router_behind(gate.clone(), group.clone(), options);
     let watched = Watched { group, probe, gate, requests: requests.clone() };
     let open = Router::new()
         .route("/livez", get(async || "alive\n"))
@@ -76,8 +75,17 @@ pub fn router(parts: Parts) -> Router {
         .merge(remote)
         .merge(open)
         .fallback(async || ApiError::NoRoute)
-        .layer(from_fn_with_state(secret, demand_secret))
-        .layer(from_fn_with_state(requests, metrics::count))
+        .layer(from_fn_with_state(Arc::new((secret, requests)), guard))
+}
+
+/// One layer for both jobs: for each request, a layer copies all those inside of it.
+async fn guard(
+    State(state): State<Arc<(Secret, Requests)>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (secret, requests) = &*state;
+    requests.counted(request, |request| demand_secret(secret, request, next)).await
 }
 
 /// What the process says of itself to everybody.
@@ -88,12 +96,12 @@ fn is_open(path: &str) -> bool {
     HEALTH.contains(&path) || path == console::PAGE_PATH
 }
 
-async fn demand_secret(State(secret): State<Secret>, mut request: Request, next: Next) -> Response {
+async fn demand_secret(secret: &Secret, mut request: Request, next: Next) -> Response {
     let given = request.headers().get(AUTHORIZATION).map(|value| value.as_bytes());
     if is_open(request.uri().path()) || secret.admits(given) {
         return next.run(request).await;
     }
-    if !console::admits(&secret, &request) {
+    if !console::admits(secret, &request) {
         return ApiError::Unauthorized.into_response();
     }
     // The node's own routes ask for the secret themselves.

@@ -36,6 +36,11 @@ impl Gate {
         self.places.clone().try_acquire_owned().ok()
     }
 
+    /// A place, or the refusal.
+    pub(super) fn place(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+        self.enter().ok_or(ApiError::Overloaded { in_flight: self.max })
+    }
+
     /// Requests under way.
     pub fn in_flight(&self) -> usize {
         self.max - self.places.available_permits()
@@ -44,8 +49,8 @@ impl Gate {
 
 /// Middleware: lets a request through while there is a place, else answers 503.
 pub async fn admit(State(gate): State<Gate>, request: Request, next: Next) -> Response {
-    match gate.enter() {
-        Some(_place) => next.run(request).await,
-        None => ApiError::Overloaded { in_flight: gate.max }.into_response(),
+    match gate.place() {
+        Ok(_place) => next.run(request).await,
+        Err(refusal) => refusal.into_response(),
     }
 }

@@ -124,7 +124,8 @@ pub async fn serve_with(
         };
         let refusal = loop {
             if let Some(place) = places.take() {
-                open.spawn(connection(stream, door.clone(), place, finish.clone()));
+                // A token of its own: it is asked at every poll, under a lock.
+                open.spawn(connection(stream, door.clone(), place, finish.child_token()));
                 continue 'accepting;
             }
             tokio::select! {

@@ -81,11 +81,13 @@ pub fn write_bot(text: &mut Text, bot: &Bot) {
 pub struct Requests {
     // A mutex: the table has a few dozen rows (routes are templates, not paths), and is held for
     // one addition.
-    table: Arc<Mutex<BTreeMap<Answered, Tally>>>,
+    table: Arc<Mutex<BTreeMap<String, BTreeMap<Answered, Tally>>>>,
 }
 
-/// (route, method, status)
-type Answered = (String, String, u16);
+/// Method and status.
+type Answered = (&'static str, u16);
+
+const METHODS: [&str; 7] = ["GET", "POST", "PUT", "DELETE", "HEAD", "OPTIONS", "PATCH"];
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
@@ -95,30 +97,49 @@ struct Tally {
 
 impl Requests {
     /// Adds one answer.
-    fn add(&self, route: &str, method: &str, status: u16, seconds: f64) {
-        let key = (route.to_owned(), method.to_owned(), status);
+    fn add(&self, route: &str, method: &'static str, status: u16, seconds: f64) {
         let mut table = self.table.lock();
-        let tally = table.entry(key).or_default();
+        let answers = match table.get_mut(route) {
+            Some(answers) => answers,
+            None => table.entry(route.to_owned()).or_default(),
+        };
+        let tally = answers.entry((method, status)).or_default();
         tally.count += 1;
         tally.seconds += seconds;
     }
 
+    /// Has a request answered, and counts that. See [`count`].
+    pub(super) async fn counted<F: Future<Output = Response>>(
+        &self,
+        request: Request,
+        answer: impl FnOnce(Request) -> F,
+    ) -> Response {
+        let route = request.extensions().get::<MatchedPath>().cloned();
+        let method = METHODS.into_iter().find(|usual| request.method() == *usual);
+        let begin = Instant::now();
+        let response = answer(request).await;
+        let route = route.as_ref().map_or("none", MatchedPath::as_str);
+        let seconds = begin.elapsed().as_secs_f64();
+        self.add(route, method.unwrap_or("other"), response.status().as_u16(), seconds);
+        response
+    }
+
     /// Writes the families.
     pub fn write(&self, text: &mut Text) {
-        let rows: Vec<_> = self.table.lock().iter().map(|(key, row)| (key.clone(), *row)).collect();
+        let table = self.table.lock().clone();
+        let rows =
+            table.iter().flat_map(|(route, answers)| answers.iter().map(move |one| (route, one)));
         text.family("botmesh_http_requests_total", "counter", "Answers by route and status");
-        for ((route, method, status), row) in &rows {
+        for (route, ((method, status), row)) in rows.clone() {
             let status = status.to_string();
-            let labels =
-                [("route", route.as_str()), ("method", method.as_str()), ("status", &*status)];
+            let labels = [("route", route.as_str()), ("method", *method), ("status", &*status)];
             text.line("botmesh_http_requests_total", &labels, row.count as f64);
         }
         let seconds = "botmesh_http_request_seconds_total";
         text.family(seconds, "counter", "Time from head to answer, long polls included");
-        for ((route, method, status), row) in &rows {
+        for (route, ((method, status), row)) in rows.clone() {
             let status = status.to_string();
-            let labels =
-                [("route", route.as_str()), ("method", method.as_str()), ("status", &*status)];
+            let labels = [("route", route.as_str()), ("method", *method), ("status", &*status)];
             text.line(seconds, &labels, row.seconds);
         }
     }
@@ -127,20 +148,7 @@ impl Requests {
 /// Middleware that counts. Methods beyond the usual and paths without a route share one name each,
 /// so that a stranger cannot grow the table.
 pub async fn count(State(requests): State<Requests>, request: Request, next: Next) -> Response {
-    let route = request
-        .extensions()
-        .get::<MatchedPath>()
-        .map_or_else(|| "none".to_owned(), |path| path.as_str().to_owned());
-    let method = match request.method().as_str() {
-        usual @ ("GET" | "POST" | "PUT" | "DELETE" | "HEAD" | "OPTIONS" | "PATCH") => usual,
-        _ => "other",
-    }
-    .to_owned();
-    let begin = Instant::now();
-    let response = next.run(request).await;
-    let seconds = begin.elapsed().as_secs_f64();
-    requests.add(&route, &method, response.status().as_u16(), seconds);
-    response
+    requests.counted(request, |request| next.run(request)).await
 }
 
 #[cfg(test)]

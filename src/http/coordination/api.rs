@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::BootInstant;
 use crate::group::{Group, look};
 use crate::http::error::ApiError;
+use crate::http::gate::Gate;
 use crate::machine::{Command, IdempotencyKey, Reply, SessionKind};
 use crate::types::{Incarnation, Prefix};
 
@@ -46,6 +47,7 @@ impl Default for Options {
 pub(crate) struct Api {
     pub(crate) group: Arc<dyn Group>,
     pub(crate) options: Arc<Options>,
+    pub(crate) gate: Gate,
 }
 
 impl Api {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::api::{Api, Once};
 use crate::clock::BootInstant;
@@ -83,6 +84,8 @@ pub(crate) struct Call<Q = NoQuery, B = NoBody> {
     pub(crate) once: Option<Once>,
     /// When this node had its head: ages of renewals count from here (lease rule 10).
     pub(crate) received: BootInstant,
+    /// Among the calls under way (guarantee M3), until the handler returns.
+    _place: OwnedSemaphorePermit,
 }
 
 impl<Q, B> FromRequest<Api> for Call<Q, B>
@@ -93,6 +96,7 @@ where
     type Rejection = ApiError;
 
     async fn from_request(request: Request, api: &Api) -> Result<Self, ApiError> {
+        let _place = api.gate.place()?;
         let received = api.group.clock().now();
         let (mut parts, raw) = request.into_parts();
         let params = Params::of(&mut parts, api).await?;
@@ -103,7 +107,7 @@ where
         let bytes = body::read(raw, B::BYTES_MAX).await?;
         let once = once_key.map(|key| Once { key, fingerprint: fingerprint(&parts, &bytes) });
         let body = B::from_body(bytes)?;
-        Ok(Self { params, query, body, headers: parts.headers, once, received })
+        Ok(Self { params, query, body, headers: parts.headers, once, received, _place })
     }
 }
 
@@ -161,23 +165,20 @@ pub(crate) fn check_chat(key: &str) -> Result<(), ApiError> {
 
 /// The decoded parts of the path.
 #[derive(Debug)]
-struct Params(Vec<(Box<str>, String)>);
+struct Params(RawPathParams);
 
 impl Params {
     async fn of(parts: &mut Parts, api: &Api) -> Result<Self, ApiError> {
         use axum::extract::FromRequestParts;
         match RawPathParams::from_request_parts(parts, api).await {
-            Ok(params) => {
-                let pairs = params.iter().map(|(name, text)| (name.into(), text.to_owned()));
-                Ok(Self(pairs.collect()))
-            }
+            Ok(params) => Ok(Self(params)),
             Err(_not_utf8) => Err(ApiError::Path { what: "name or key", expected: "UTF-8" }),
         }
     }
 
     /// Empty where the route has no such part: every check refuses that.
     fn get(&self, name: &str) -> &str {
-        self.0.iter().find(|(found, _)| **found == *name).map_or("", |(_, text)| text)
+        self.0.iter().find(|(found, _)| *found == name).map_or("", |(_, text)| text)
     }
 
     fn number(&self, what: &'static str) -> Result<u64, ApiError> {

@@ -43,6 +43,7 @@ use axum::response::IntoResponse;
 use axum::routing::{MethodRouter, delete, get, post};
 
 use super::error::ApiError;
+use super::gate::Gate;
 use crate::group::Group;
 use api::Api;
 
@@ -61,7 +62,16 @@ pub fn router_with<S: Clone + Send + Sync + 'static>(
     group: Arc<dyn Group>,
     options: Options,
 ) -> Router<S> {
-    let api = Api { group, options: Arc::new(options) };
+    router_behind(Gate::new(usize::MAX), group, options)
+}
+
+/// [`router_with`], whose calls each need a place of this gate.
+pub(super) fn router_behind<S: Clone + Send + Sync + 'static>(
+    gate: Gate,
+    group: Arc<dyn Group>,
+    options: Options,
+) -> Router<S> {
+    let api = Api { group, options: Arc::new(options), gate };
     let below = routes()
         .into_iter()
         .fold(Router::new(), |router, (path, methods)| router.route(path, methods))

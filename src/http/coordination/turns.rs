@@ -12,7 +12,7 @@ use axum::Json as JsonResponse;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::api::Api;
@@ -21,7 +21,7 @@ use crate::clock::BootInstant;
 use crate::group::{Topic, look};
 use crate::http::error::ApiError;
 use crate::machine::{Command, Grant, QueueKey, QueueKind, Reply, TicketState};
-use crate::types::{Incarnation, Prefix, TicketId};
+use crate::types::{Fence, Incarnation, Prefix, TicketId};
 
 /// `POST /v1/{prefix}/turns`
 #[derive(Debug, Deserialize)]
@@ -172,13 +172,15 @@ impl Api {
 }
 
 fn granted(ticket: TicketId, grant: Grant) -> Response {
-    JsonResponse(json!({
-        "ticket": ticket,
-        "granted": true,
-        "fence": grant.fence,
-        "previous_holder": grant.previous,
-    }))
-    .into_response()
+    #[derive(Serialize)]
+    struct Granted {
+        fence: Fence,
+        granted: bool,
+        previous_holder: Option<Incarnation>,
+        ticket: TicketId,
+    }
+    let Grant { fence, previous: previous_holder } = grant;
+    JsonResponse(Granted { fence, granted: true, previous_holder, ticket }).into_response()
 }
 
 fn waiting(ticket: TicketId, ahead: u64) -> Response {
