@@ -90,6 +90,11 @@ pub(super) async fn keep(state: Arc<RemoteState>) -> Infallible {
 /// The next bytes of the request's body.
 async fn next_bytes(state: &RemoteState, writer: &Arc<SendHalf>) -> Option<Bytes> {
     loop {
+        // A caller that wakes this task is followed by it at once, and each would pay for a write of its own. Where
+        // answers are awaited already, the other callers go first.
+        if state.requests.lock().waits_for_commits() {
+            tokio::task::yield_now().await;
+        }
         if writer.is_closed() {
             return None;
         }
