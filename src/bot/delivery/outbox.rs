@@ -48,7 +48,7 @@ impl Sender {
 enum Pass {
     /// Nothing is left to send here.
     Empty,
-    /// A page was sent; more may have come.
+    /// There is more to send.
     More,
     /// Try again after this.
     Wait(Duration),
@@ -124,21 +124,19 @@ async fn pass(
         Some(number) => unsent_after(services, room, number).await,
         None => unsent(services, room).await,
     };
-    let page = match page {
+    let Unsent { entries, is_all } = match page {
         Ok(page) => page,
         Err(error) => {
             tracing::warn!(room = %hidden(room), %error, "the outbox cannot be read");
             return Pass::Wait(tries.failed(services.clock.now()));
         }
     };
-    if let Some(number) = unmarked.filter(|_| !page.is_empty()) {
+    if let Some(number) = unmarked.filter(|_| !entries.is_empty()) {
         // Recorded before the next goes out: one at most is in doubt.
         return mark(services, room, number, me).await.unwrap_or(Pass::More);
     }
-    // Whether there is more than this page tells of.
-    let full = page.len() == PAGE;
-    let last = page.last().filter(|_| !full).map(|entry| entry.number);
-    for entry in &page {
+    let last = entries.last().filter(|_| is_all).map(|entry| entry.number);
+    for entry in &entries {
         tries.at(entry.number);
         let doubtful = services.sender.doubtful.lock().remove(room);
         let sent = match doubtful && unknown(services, chat, entry) == OnUnknown::Drop {
@@ -160,7 +158,8 @@ async fn pass(
             return pass;
         }
     }
-    if page.is_empty() { Pass::Empty } else { Pass::More }
+    // What was added since it was read names the room again.
+    if is_all { Pass::Empty } else { Pass::More }
 }
 
 /// Tells that an entry may have arrived; what is to become of it.
@@ -172,10 +171,16 @@ fn unknown(services: &Services, chat: &ChatKey, entry: &OutboxEntry) -> OnUnknow
 }
 
 /// The first entries that were not sent.
-async fn unsent(services: &Services, room: &str) -> Result<Vec<OutboxEntry>, StoreError> {
+struct Unsent {
+    entries: Vec<OutboxEntry>,
+    /// Whether the outbox ends with their page. Their number does not tell: sent ones may have been on it, too.
+    is_all: bool,
+}
+
+async fn unsent(services: &Services, room: &str) -> Result<Unsent, StoreError> {
     let known = services.sender.sent(room);
     let page = unsent_after(services, room, known).await?;
-    if !page.is_empty() || known == 0 {
+    if !page.entries.is_empty() || known == 0 {
         return Ok(page);
     }
     // What was remembered may be of an outbox that is gone: look at all of it.
@@ -187,14 +192,15 @@ async fn unsent_after(
     services: &Services,
     room: &str,
     mut after: u64,
-) -> Result<Vec<OutboxEntry>, StoreError> {
+) -> Result<Unsent, StoreError> {
     loop {
-        let mut page = services.store.outbox(room, after, PAGE).await?;
-        let Some(last) = page.last() else { return Ok(page) };
+        let mut entries = services.store.outbox(room, after, PAGE).await?;
+        let is_all = entries.len() < PAGE;
+        let Some(last) = entries.last() else { return Ok(Unsent { entries, is_all }) };
         after = last.number;
-        page.retain(|entry| entry.unsent);
-        if !page.is_empty() {
-            return Ok(page);
+        entries.retain(|entry| entry.unsent);
+        if !entries.is_empty() {
+            return Ok(Unsent { entries, is_all });
         }
     }
 }

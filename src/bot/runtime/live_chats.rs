@@ -18,7 +18,7 @@ use crate::bot::conversation::flow::AnyFlow;
 use crate::types::{ChatKey, Revision};
 use crate::watch;
 
-/// A conversation that waits for its next message.
+/// A conversation that waits for its next message. It is handed on boxed: each future on its way would hold a copy.
 pub(crate) struct Live {
     pub(crate) flow: AnyFlow,
     pub(crate) core: Arc<Core>,
@@ -67,7 +67,7 @@ impl Matching {
     }
 }
 
-type Slot = Arc<tokio::sync::Mutex<Option<Live>>>;
+type Slot = Arc<tokio::sync::Mutex<Option<Box<Live>>>>;
 
 /// All of them.
 pub(crate) struct LiveChats {
@@ -88,7 +88,7 @@ pub(crate) struct Held {
     chat: ChatKey,
     slots: Arc<Mutex<HashMap<ChatKey, Slot>>>,
     // `None` only while it is dropped.
-    guard: Option<OwnedMutexGuard<Option<Live>>>,
+    guard: Option<OwnedMutexGuard<Option<Box<Live>>>>,
 }
 
 impl LiveChats {
@@ -133,11 +133,11 @@ impl LiveChats {
 }
 
 impl Held {
-    pub(crate) fn take(&mut self) -> Option<Live> {
+    pub(crate) fn take(&mut self) -> Option<Box<Live>> {
         self.guard.as_mut().and_then(|live| live.take())
     }
 
-    pub(crate) fn put(&mut self, live: Live) {
+    pub(crate) fn put(&mut self, live: Box<Live>) {
         if let Some(guard) = &mut self.guard {
             **guard = Some(live);
         }

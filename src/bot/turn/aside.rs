@@ -39,7 +39,7 @@ impl TurnRun {
                 if let Some(question) = live.core.question() {
                     self.say_for(live.flow.plan.name, live.core.clone(), question).await;
                 }
-                End::Waits(Box::new(live))
+                End::Waits(live)
             }
             OpenConversation::Stored(checkpoint) => self.ask_again(*checkpoint, ctx).await,
             OpenConversation::Nothing | OpenConversation::Garbage(_) => End::Over,
@@ -66,7 +66,7 @@ impl TurnRun {
                 let flow = record::Enter::deserialize(&self.scope.message().extra);
                 let (key, flow) = (self.chat(), flow.map(|enter| enter.flow).unwrap_or_default());
                 self.runtime.events.emit(Event::NotEntered { key, flow });
-                End::Stopped(found.into_live().map(Box::new))
+                End::Stopped(found.into_live())
             }
         };
         self.finish(end, held).await;

@@ -98,7 +98,7 @@ impl TurnRun {
     }
 
     /// Keeps a conversation that waits, its timer armed.
-    pub(crate) fn put(&self, held: &mut Held, mut live: Live) {
+    pub(crate) fn put(&self, held: &mut Held, mut live: Box<Live>) {
         let now = self.runtime.clock.now();
         live.sleeper = timers::arm(&self.runtime, self.scope.chat(), &live, now);
         held.put(live);
@@ -147,12 +147,13 @@ impl TurnRun {
         }
         self.scope.deliver(&said).await;
         match after {
-            After::Waits(live) => {
+            After::Waits(mut live) => {
                 let new = |stub| written.map(|revision| LiveRow { revision, stub });
-                let row = wrote.map_or_else(|| self.kept_row(&live), new);
-                self.put(held, Live { row, stored: None, ..*live });
+                live.row = wrote.map_or_else(|| self.kept_row(&live), new);
+                live.stored = None;
+                self.put(held, live);
             }
-            After::Same(Some(live)) => self.put(held, *live),
+            After::Same(Some(live)) => self.put(held, live),
             After::Same(None) | After::Over => {}
         }
         if !releases {

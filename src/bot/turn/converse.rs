@@ -19,7 +19,7 @@ use crate::content::{Content, is_same_word};
 
 /// A conversation under way, and the record of how far it is stored.
 struct Run {
-    live: Live,
+    live: Box<Live>,
     progress: Arc<Progress>,
 }
 
@@ -32,19 +32,19 @@ impl TurnRun {
         replay: Option<Replay>,
         from: StartPoint,
         initial: Option<Value>,
-    ) -> Result<Live, BeginError> {
+    ) -> Result<Box<Live>, BeginError> {
         let timeout = flow.plan.timeout.or(self.runtime.conversation_timeout);
         let trail = fresh.trail.remembering(!flow.plan.back.is_empty());
         let core = Core::new(fresh.id, fresh.visit, replay, timeout, trail);
         let running = flow.begin(core.clone(), from)?;
         let flow = flow.clone();
-        Ok(Live { flow, core, running, row: None, initial, stored: None, sleeper: None })
+        Ok(Box::new(Live { flow, core, running, row: None, initial, stored: None, sleeper: None }))
     }
 
     /// Gives the message to the conversation that waits in memory.
-    pub(crate) async fn answered(&self, live: Live, ctx: &Ctx) -> End {
+    pub(crate) async fn answered(&self, live: Box<Live>, ctx: &Ctx) -> End {
         if live.core.is_rest_of_album(&ctx.heard()) {
-            return End::Stopped(Some(Box::new(live)));
+            return End::Stopped(Some(live));
         }
         if let Some(end) = self.cancelled(&live.flow, &live.core.id, ctx).await {
             self.let_go(live, ConvoError::Cancelled).await;
@@ -61,12 +61,13 @@ impl TurnRun {
     }
 
     /// The conversation at the step before, as that was entered.
-    fn gone_back(&self, live: &Live) -> Option<Live> {
+    fn gone_back(&self, live: &Live) -> Option<Box<Live>> {
         let (to, trail) = live.core.back()?;
         let fresh = Fresh { id: live.core.id.clone(), visit: live.core.step().1, trail };
         let from = StartPoint::Checkpoint { step: to.step, state: to.state, same: true };
-        let before = self.live(&live.flow, fresh, None, from, live.initial.clone()).ok()?;
-        Some(Live { row: live.row, ..before })
+        let mut before = self.live(&live.flow, fresh, None, from, live.initial.clone()).ok()?;
+        before.row = live.row;
+        Some(before)
     }
 
     /// Where the message is the flow's cancelling word, says so.
@@ -83,7 +84,7 @@ impl TurnRun {
     }
 
     /// Lets a conversation's own code see why it ends; it can say nothing any more.
-    async fn let_go(&self, mut live: Live, why: ConvoError) {
+    async fn let_go(&self, mut live: Box<Live>, why: ConvoError) {
         live.core.interrupt(why);
         let early = self.scope.clone();
         let run = drive(&self.runtime, &self.scope, live.running.as_mut(), || false, early);
@@ -98,7 +99,7 @@ impl TurnRun {
     /// Runs a conversation until it waits or ends; `again` = what fails can be tried again.
     pub(crate) async fn converse(
         &self,
-        live: Live,
+        live: Box<Live>,
         mut given: Vec<Given>,
         again: bool,
         hooked: bool,
@@ -126,7 +127,7 @@ impl TurnRun {
         }
     }
 
-    fn start(&self, live: Live, hooked: bool) -> Run {
+    fn start(&self, live: Box<Live>, hooked: bool) -> Run {
         self.hold_for(&live.flow, &live.core);
         let progress = Progress {
             runtime: self.runtime.clone(),
@@ -168,7 +169,7 @@ impl TurnRun {
     }
 
     /// The conversation a step went on to.
-    fn switched(&self, live: &Live) -> Result<Live, RuntimeError> {
+    fn switched(&self, live: &Live) -> Result<Box<Live>, RuntimeError> {
         // The way of a switch is made together with where it leads.
         let Some(Entering { flow, state }) = live.core.take_switch() else {
             let (flow, step) = (live.flow.plan.name, live.core.step().0);
@@ -192,7 +193,7 @@ impl TurnRun {
         let core = live.core.clone();
         let (flow, step) = (live.flow.plan.name, core.step().0);
         match driven {
-            Driven::Waits => End::Waits(Box::new(live)),
+            Driven::Waits => End::Waits(live),
             Driven::Aborted(reason) => {
                 core.interrupt(ConvoError::LeaseLost { chat: self.chat(), reason });
                 End::Lost(reason)
@@ -224,7 +225,7 @@ impl TurnRun {
     /// A wait is due for something (guarantee B6): the copy in memory acts only where it still is the
     /// chat's conversation, and is dropped otherwise.
     pub(crate) async fn timer(&self, held: &mut Held, wait: u64) {
-        let live = match self.look(held).await {
+        let mut live = match self.look(held).await {
             Ok(OpenConversation::Memory(live)) => live,
             Ok(_) => return,
             Err(error) => {
@@ -236,7 +237,8 @@ impl TurnRun {
             Ok(None) => {}
             // It waits as it is, and is not hurried.
             Ok(Some(_)) => {
-                held.put(Live { sleeper: None, ..live });
+                live.sleeper = None;
+                held.put(live);
                 return self.scope.turn().keep(self.scope.said_so_far());
             }
             Err(_) => {
@@ -252,7 +254,7 @@ impl TurnRun {
             }
             Due::Idle(text) => {
                 self.say_for(live.flow.plan.name, live.core.clone(), text).await;
-                End::Waits(Box::new(live))
+                End::Waits(live)
             }
             Due::IdleEnd(text) => self.timed_out(live, Some(text)).await,
             Due::Over => {
@@ -281,7 +283,7 @@ impl TurnRun {
         }
     }
 
-    async fn timed_out(&self, live: Live, text: Option<String>) -> End {
+    async fn timed_out(&self, live: Box<Live>, text: Option<String>) -> End {
         if let Some(text) = text {
             self.say_for(live.flow.plan.name, live.core.clone(), text).await;
         }

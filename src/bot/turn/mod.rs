@@ -80,7 +80,7 @@ impl TurnRun {
                 self.remember_user(&ctx);
                 self.hear(found, &mut ctx, held).await
             }
-            Ok(Pass::Stop) => End::Stopped(found.into_live().map(Box::new)),
+            Ok(Pass::Stop) => End::Stopped(found.into_live()),
             Err(end) => {
                 // The conversation has not seen the message, and is there for its next attempt.
                 if let (OpenConversation::Memory(live), End::Failed(_)) = (found, &end) {
@@ -141,7 +141,7 @@ impl TurnRun {
             // Whoever had the chat since has not touched its conversation. Only fenced writes tell that.
             false => self.runtime.fenced_store && live.matching().is_exactly(stored),
         };
-        if let Some(live) = held.take().filter(is_current) {
+        if let Some(live) = held.take().filter(|live| is_current(live)) {
             return Ok(OpenConversation::Memory(live));
         }
         Ok(match row.map(|row| Checkpoint::decode(&row.value)) {
@@ -247,7 +247,7 @@ impl TurnRun {
     }
 
     /// A conversation at its beginning.
-    pub(crate) fn begin(&self, entering: Entering, fresh: Fresh) -> Result<Live, EnterError> {
+    pub(crate) fn begin(&self, entering: Entering, fresh: Fresh) -> Result<Box<Live>, EnterError> {
         let name = entering.flow.to_owned();
         let Some(flow) = self.runtime.flows.get(entering.flow) else {
             return Err(EnterError::UnknownFlow { flow: name });

@@ -111,7 +111,7 @@ impl TurnRun {
         }
         match ctx.take_entering() {
             Some(entering) => self.enter(entering, ctx).await,
-            None => End::Stopped(found.into_live().map(Box::new)),
+            None => End::Stopped(found.into_live()),
         }
     }
 

@@ -84,7 +84,7 @@ impl TurnRun {
         &self,
         checkpoint: &Checkpoint,
         ctx: &Ctx,
-    ) -> Result<(Live, Resumed), Lost> {
+    ) -> Result<(Box<Live>, Resumed), Lost> {
         let changed = |why: &str| Err((Interruption::Changed, why.to_owned()));
         if let Some(stub) = checkpoint.stub {
             return Err((stub.into(), "it could not be stored".to_owned()));
@@ -114,7 +114,7 @@ impl TurnRun {
                     Stored::Known(Some(revision)) => Some(LiveRow { revision, stub: false }),
                     _ => None,
                 };
-                Ok((Live { row, stored: resumed.stored, ..live }, resumed))
+                Ok((Box::new(Live { row, stored: resumed.stored, ..*live }), resumed))
             }
             Err(BeginError::Undecodable(why)) => Err((Interruption::Undecodable, why)),
             Err(BeginError::UnknownStep) => changed("it has no such step any more"),
@@ -230,7 +230,7 @@ impl TurnRun {
     }
 
     /// The conversation from its beginning; `None` where that is not known any more.
-    fn restarted(&self, lost: &Interrupted, version: u32) -> Option<Live> {
+    fn restarted(&self, lost: &Interrupted, version: u32) -> Option<Box<Live>> {
         let flow = self.runtime.flows.get(lost.name.as_str())?;
         let initial = lost.initial.clone()?;
         let from = StartPoint::Start { state: initial.clone(), same: version == flow.plan.version };

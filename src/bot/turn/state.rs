@@ -29,12 +29,11 @@ pub(crate) enum End {
 }
 
 /// What the message meets.
-#[expect(clippy::large_enum_variant, reason = "there is one a turn, and it is moved once")]
 pub(crate) enum OpenConversation {
     /// No conversation.
     Nothing,
     /// One that waits in this memory.
-    Memory(Live),
+    Memory(Box<Live>),
     /// One of another replica, or of an earlier life.
     Stored(Box<Checkpoint>),
     /// A row that does not decode.
@@ -55,7 +54,7 @@ pub(crate) struct TurnRun {
 pub(crate) type Places = parking_lot::Mutex<Vec<tokio::sync::OwnedSemaphorePermit>>;
 
 impl OpenConversation {
-    pub(crate) fn into_live(self) -> Option<Live> {
+    pub(crate) fn into_live(self) -> Option<Box<Live>> {
         match self {
             Self::Memory(live) => Some(live),
             _ => None,
