@@ -3,7 +3,7 @@
 //! mimalloc does that only on the side of further allocations, and each thread only for its own heap. So a node that
 //! has gone quiet after a burst or a start would keep its peak for good.
 
-#![allow(unsafe_code, reason = "the allocator's crate has no safe form of these two calls")]
+#![allow(unsafe_code, reason = "the allocator's crate has no safe form of this call")]
 
 use std::cell::Cell;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -13,15 +13,8 @@ const COLLECT_EVERY: Duration = Duration::from_secs(5);
 /// A thread that has waited for so long is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
 
-/// To be called before the runtime's threads exist. It does no harm if another allocator is in use.
+/// Has the runtime's threads collect when they rest. It does no harm if another allocator is in use.
 pub(crate) fn give_back(runtime: &mut tokio::runtime::Builder) {
-    #[cfg(feature = "mimalloc")]
-    if std::env::var_os("MIMALLOC_PURGE_DELAY").is_none() {
-        /// `mi_option_purge_delay` of mimalloc 2 and 3, for which the crate has no name.
-        const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
-        // SAFETY: it stores one integer, and ignores an option that it does not know.
-        unsafe { libmimalloc_sys::mi_option_set(PURGE_DELAY, 0) };
-    }
     runtime.on_thread_park(collect_if_due);
 }
 
