@@ -1,9 +1,13 @@
-//! Chats whose replies and checkpoints have left the memory of real nodes.
+//! What leaves the memory of real nodes: replies and checkpoints of chats at rest, and what a burst needed.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
+use reqwest::Method;
+
+use crate::support::api::Request;
 use crate::support::cluster::{Cluster, Options};
 use crate::support::demo::Demo;
 
@@ -51,4 +55,30 @@ async fn r5_a_chat_at_rest_goes_on_from_disk_and_a_damaged_body_is_rebuilt() {
         assert_eq!(demo.answer_to(node, "m1", "ann", PATIENCE).await.text, QUESTION);
     }
     cluster.states_are_equal().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn r5_the_memory_of_a_burst_is_given_back() {
+    let cluster = Cluster::start(Options::nodes(1)).await;
+    let (api, status) = (cluster.api(), format!("/proc/{}/status", cluster.nodes[0].pid()));
+    let mib = |field: &str| {
+        let status = fs::read_to_string(&status).unwrap();
+        let kib = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
+        kib.trim_matches(|c: char| !c.is_ascii_digit()).parse::<u64>().unwrap() >> 10
+    };
+    let (before, peak_before) = (mib("RssAnon"), mib("VmHWM"));
+    // All go through the log, and only the first is stored.
+    let write = Request::new(Method::PUT, "/v1/shop/checkpoints/web:ann")
+        .header("if-none-match", "*")
+        .body("x".repeat(900_000).into());
+    for outcome in join_all((0..128).map(|_| api.call(0, &write))).await {
+        assert!(matches!(outcome.answer().status, 200 | 412));
+    }
+    let burst = mib("VmHWM") - peak_before;
+    assert!(burst >= 64, "a burst of {burst} MiB shows nothing");
+    let until = Instant::now() + PATIENCE;
+    while let kept @ 40.. = mib("RssAnon").saturating_sub(before) {
+        assert!(Instant::now() < until, "{kept} of {burst} MiB are kept");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }

@@ -25,7 +25,7 @@ use crate::bot::options::OnUnknown;
 use crate::bot::runtime::services::{Phase, Services};
 use crate::content::Content;
 use crate::provider::{Body, ContentBody, Delivery, Provider, SendError};
-use crate::store::{OutboxEntry, StoreError};
+use crate::store::{OutboxEntry, Store, StoreError};
 use crate::types::{ChatKey, Fence, Incarnation, hidden};
 
 /// Entries read at once.
@@ -121,7 +121,7 @@ async fn pass(
         }
     }
     let page = match unmarked {
-        Some(number) => unsent_after(services, room, number).await,
+        Some(number) => unsent_after(&*services.store, room, number).await,
         None => unsent(services, room).await,
     };
     let Unsent { entries, is_all } = match page {
@@ -179,22 +179,18 @@ struct Unsent {
 
 async fn unsent(services: &Services, room: &str) -> Result<Unsent, StoreError> {
     let known = services.sender.sent(room);
-    let page = unsent_after(services, room, known).await?;
+    let page = unsent_after(&*services.store, room, known).await?;
     if !page.entries.is_empty() || known == 0 {
         return Ok(page);
     }
     // What was remembered may be of an outbox that is gone: look at all of it.
     services.sender.forget(room);
-    unsent_after(services, room, 0).await
+    unsent_after(&*services.store, room, 0).await
 }
 
-async fn unsent_after(
-    services: &Services,
-    room: &str,
-    mut after: u64,
-) -> Result<Unsent, StoreError> {
+async fn unsent_after(store: &dyn Store, room: &str, mut after: u64) -> Result<Unsent, StoreError> {
     loop {
-        let mut entries = services.store.outbox(room, after, PAGE).await?;
+        let mut entries = store.outbox(room, after, PAGE).await?;
         let is_all = entries.len() < PAGE;
         let Some(last) = entries.last() else { return Ok(Unsent { entries, is_all }) };
         after = last.number;
@@ -376,6 +372,31 @@ async fn given_up(
         Err(error) => {
             tracing::debug!(id = %entry.id, %error, "a reply is not given up yet");
             Sent::Later(tries.failed(services.clock.now()))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::group::MemoryHub;
+    use crate::store::{Authority, Op, Outgoing};
+
+    #[tokio::test]
+    async fn g3_a_page_that_is_short_because_part_was_sent_is_not_the_end() {
+        let store = MemoryHub::new().store(MemoryHub::default_prefix());
+        let reply = |number: u64| {
+            let (id, in_reply_to, body) = (number.to_string(), String::new(), Vec::new());
+            let deliver = number > 10;
+            let send = Outgoing { id, in_reply_to, body, turn_seq: number, deliver, keep: 1_000 };
+            Op::Send { chat: "x:ann".to_owned(), send }
+        };
+        store.commit(Authority::Nobody, (1..=100).map(reply).collect()).await.unwrap();
+        for (after, numbers, is_all) in [(0, 11..65, false), (64, 65..101, true), (100, 0..0, true)]
+        {
+            let page = unsent_after(&store, "x:ann", after).await.unwrap();
+            let found: Vec<u64> = page.entries.iter().map(|entry| entry.number).collect();
+            assert_eq!((found, page.is_all), (numbers.collect(), is_all), "after {after}");
         }
     }
 }

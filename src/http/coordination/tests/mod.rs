@@ -9,5 +9,6 @@ mod client;
 mod contract;
 mod keys;
 mod leads_and_locks;
+mod overload;
 mod sessions;
 mod turns;
