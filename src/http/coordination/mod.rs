@@ -38,6 +38,7 @@ pub(crate) mod turns;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::{MethodRouter, delete, get, post};
@@ -100,6 +101,7 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<Api>)> {
     ]
 }
 
-async fn openapi() -> impl IntoResponse {
-    ([(CONTENT_TYPE, "application/json")], OPENAPI)
+async fn openapi(State(api): State<Api>) -> Result<impl IntoResponse, ApiError> {
+    let _place = api.gate.place()?;
+    Ok(([(CONTENT_TYPE, "application/json")], OPENAPI))
 }
