@@ -2,7 +2,7 @@
 //!
 //! mimalloc keeps it for a second, which spares the next batch its page faults. It then gives it back only on the side
 //! of further allocations, and each thread only for its own heap. So a node that has gone quiet after a burst or a
-//! start would keep its peak for good.
+//! start could keep part of its peak for good.
 
 #![allow(unsafe_code, reason = "the allocator's crate has no safe form of this call")]
 
