@@ -35,6 +35,7 @@ mod bot {
     mod durability;
     mod email;
     mod events;
+    mod eviction;
     mod files;
     mod gestures;
     mod handover;

@@ -11,6 +11,7 @@ mod raft {
     mod cluster;
     mod election;
     mod endings;
+    mod eviction;
     mod faults;
     mod files;
     mod members;

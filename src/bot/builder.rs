@@ -56,6 +56,7 @@ pub struct BotBuilder {
     hooks: Vec<Box<dyn AnyHook>>,
     flows: Vec<AnyFlow>,
     conversation_timeout: Option<Duration>,
+    unload_after: Option<Duration>,
     jobs: Vec<(Job, Box<dyn AnyJobHandler>)>,
     scheduler: Option<Arc<dyn Coordinator>>,
     on_unknown: OnUnknown,
@@ -127,6 +128,16 @@ impl BotBuilder {
     /// then the conversation ends. Without it, for ever.
     pub fn conversation_timeout(mut self, timeout: Duration) -> Self {
         self.conversation_timeout = Some(timeout);
+        self
+    }
+
+    /// A conversation of a [persistent](Flow::persistent) flow leaves memory once its chat has been silent for so
+    /// long, a second at least. The next message continues it from its checkpoint, as on another replica: the step
+    /// runs again up to its question, silently. Without this, each conversation takes memory until it ends.
+    ///
+    /// One that has a timeout running, or waits at a later question of its step, stays.
+    pub fn unload_after(mut self, silence: Duration) -> Self {
+        self.unload_after = Some(silence);
         self
     }
 
@@ -311,7 +322,7 @@ impl BotBuilder {
             retained_leads: parking_lot::Mutex::default(),
             events: Emitter::new(),
             activity: Activity::default(),
-            chats: LiveChats::default(),
+            chats: LiveChats::new(self.unload_after),
             intake: Intake::new(),
             pulse: Pulse::default(),
             sender: Sender::default(),

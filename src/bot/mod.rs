@@ -245,7 +245,7 @@ impl Bot {
         self.life.runtime.providers.contains_key(id)
     }
 
-    /// LiveChats with a conversation in this process's memory, or a turn at work.
+    /// Chats with a conversation in this process's memory, or a turn at work.
     pub fn chats_in_memory(&self) -> usize {
         self.life.runtime.chats.len()
     }

@@ -164,6 +164,10 @@ macro_rules! pass_on {
                 let $this = self;
                 $inner.keep_turns(how);
             }
+            fn was_last_holder(&self, key: &ChatKey) -> Option<bool> {
+                let $this = self;
+                $inner.was_last_holder(key)
+            }
             fn overdue(&self, ticket: TicketId, since: BootInstant) -> Option<CoordinationError> {
                 let $this = self;
                 $inner.overdue(ticket, since)

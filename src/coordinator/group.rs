@@ -16,7 +16,7 @@ use super::shared::{CoordinatorState, PAUSE, Phase};
 use super::worker_liveness::WorkerLiveness;
 use super::{Coordinator, JournaledTurn, driver, fenced, held_message};
 use crate::clock::{BootInstant, Clock};
-use crate::group::{ExecuteError, Group, Unavailable, read_session};
+use crate::group::{ExecuteError, Group, Unavailable, look, read_session};
 use crate::machine::{Admission, Admit, Command, Interruptions, QueueKind, Reply};
 use crate::task;
 use crate::types::{ChatKey, Incarnation, Prefix, ReplicaId, RowKey, TicketId};
@@ -330,6 +330,12 @@ impl Coordinator for GroupCoordinator {
         if let Phase::Open(session) = &*self.shared.phase.borrow() {
             session.keep_turns(how);
         }
+    }
+
+    fn was_last_holder(&self, key: &ChatKey) -> Option<bool> {
+        let me = self.incarnation().filter(|_| self.shared.group.remote_machine().is_none())?;
+        let queue = self.shared.queue(QueueKind::Turn, key.canonical());
+        Some(look(&*self.shared.group, |machine| machine.last_holder(&queue)) == Some(me))
     }
 
     fn overdue(&self, ticket: TicketId, since: BootInstant) -> Option<CoordinationError> {

@@ -156,6 +156,12 @@ pub trait Coordinator: Send + Sync + 'static {
     /// the beginning: not at all, and those that stayed are given back at once (guarantee B10).
     fn keep_turns(&self, how: Option<Sticky>);
 
+    /// Whether the chat's latest turn was this session's, as far as the group remembers and this node has seen:
+    /// [`Turn::previous_holder`] without a turn. `None` where this process cannot tell.
+    fn was_last_holder(&self, _key: &ChatKey) -> Option<bool> {
+        None
+    }
+
     /// What a ticket that waits since then waits for: the error of one who waited in vain (guarantee B4).
     /// `None` where it waits no more.
     fn overdue(&self, ticket: TicketId, since: BootInstant) -> Option<CoordinationError>;

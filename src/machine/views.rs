@@ -77,6 +77,11 @@ impl Machine {
         })
     }
 
+    /// Who was last granted a queue, unless that is forgotten (guarantee I2).
+    pub(crate) fn last_holder(&self, queue: &QueueKey) -> Option<Incarnation> {
+        self.tables.queues.get(queue)?.last
+    }
+
     /// Whether this ticket holds its turn under this fence and nobody stands behind it.
     pub fn is_alone(&self, queue: &QueueKey, ticket: TicketId, fence: Fence) -> bool {
         let Some(head) = self.head(queue) else { return false };

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use super::services::Phase;
 use super::transports::{leading, providing};
-use super::{Runtime, turn_loop};
+use super::{Runtime, eviction, turn_loop};
 use crate::bot::delivery::admission;
 use crate::bot::delivery::admission::BotInbox;
 use crate::bot::delivery::send::back_off;
@@ -98,6 +98,7 @@ impl Lifecycle {
             runtime.coordinator.renew_by(runtime.pulse.clone());
         }
         runtime.tasks.spawn(tend_files(runtime.clone()));
+        runtime.tasks.spawn(eviction::run(runtime.clone()));
         for provider in runtime.providers.values() {
             let exclusive = match self.provider_session {
                 ProviderSession::Auto => provider.capabilities().exclusive_session,

@@ -3,8 +3,13 @@
 //! Invariant: whoever works on a chat holds its slot from before it looks until after it put back
 //! what it leaves; so the next turn of the chat, granted by the very commit that ended this one,
 //! never finds the slot empty for being early.
+//!
+//! Each chat that stays here has one date for a *review* by [`super::eviction`]: when it has been silent for a while,
+//! and again each time that silence has doubled.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use foldhash::HashMap;
 use parking_lot::Mutex;
@@ -15,6 +20,7 @@ use tokio::task::AbortHandle;
 use crate::bot::conversation::code::Running;
 use crate::bot::conversation::core::{Core, MidStep};
 use crate::bot::conversation::flow::AnyFlow;
+use crate::clock::BootInstant;
 use crate::types::{ChatKey, Revision};
 use crate::watch;
 
@@ -46,6 +52,27 @@ impl Live {
         let revision = self.row.map(|row| row.revision);
         Matching { revision, may_end: !self.flow.plan.persistent }
     }
+
+    /// Whether its checkpoint holds all of it, for good: no timer, and no answer that is in memory only.
+    pub(crate) fn can_be_unloaded(&self) -> bool {
+        let is_at_first = self.core.stand().waits.is_some_and(|wait| wait.question == 0);
+        let is_stored = self.flow.plan.persistent && self.row.is_some();
+        is_stored && is_at_first && self.core.due_at().is_none()
+    }
+
+    /// Whether it is still the chat's conversation, by what is stored and by who had the chat last.
+    pub(crate) fn is_current(
+        &self,
+        stored: Option<Revision>,
+        was_last_here: bool,
+        fenced_store: bool,
+    ) -> bool {
+        match was_last_here {
+            true => self.matching().with(stored),
+            // Whoever had the chat since has not touched its conversation. Only fenced writes tell that.
+            false => fenced_store && self.matching().is_exactly(stored),
+        }
+    }
 }
 
 /// What has to be stored for a memory to be the chat's conversation.
@@ -62,69 +89,164 @@ impl Matching {
     }
 
     /// Whether this very row is stored.
-    pub(crate) fn is_exactly(self, stored: Option<Revision>) -> bool {
+    fn is_exactly(self, stored: Option<Revision>) -> bool {
         stored.is_some() && stored == self.revision
     }
 }
 
 type Slot = Arc<tokio::sync::Mutex<Option<Box<Live>>>>;
 
+/// For how long a chat is silent before its first review.
+const REVIEW_AFTER: Duration = Duration::from_secs(60);
+/// The least time until a review.
+pub(crate) const REVIEW_STEP: Duration = Duration::from_secs(1);
+/// Reviews under way at once: each may wait for a disk or a node.
+const REVIEWS_AT_ONCE: usize = 16;
+/// A capacity up to which it is not worth giving memory back.
+const ROOM_MIN: usize = 1_024;
+
+struct Chat {
+    slot: Slot,
+    /// When it was last asked for.
+    used_at: BootInstant,
+    /// Its entry among the reviews. Most chats have no conversation, and are gone before they get one.
+    review_at: Option<BootInstant>,
+}
+
+struct Chats {
+    all: HashMap<ChatKey, Chat>,
+    /// When each is next shown to [`super::eviction`].
+    reviews: BTreeSet<(BootInstant, ChatKey)>,
+    /// For how long a chat is silent before its first review.
+    review_after: Duration,
+}
+
+impl Chats {
+    fn remove(&mut self, key: &ChatKey) {
+        if let Some((key, Chat { review_at: Some(at), .. })) = self.all.remove_entry(key) {
+            self.reviews.remove(&(at, key));
+        }
+    }
+}
+
 /// All of them.
 pub(crate) struct LiveChats {
     // Guards the map only; a slot has a lock of its own, held for a whole turn.
-    slots: Arc<Mutex<HashMap<ChatKey, Slot>>>,
+    chats: Arc<Mutex<Chats>>,
     // Signals that slots were given up to those who hold them: whoever waits for one takes a new one.
     left: watch::Sender<()>,
-}
-
-impl Default for LiveChats {
-    fn default() -> Self {
-        Self { slots: Arc::default(), left: watch::channel(()).0 }
-    }
+    unload_after: Option<Duration>,
 }
 
 /// A chat's slot, held.
 pub(crate) struct Held {
     chat: ChatKey,
-    slots: Arc<Mutex<HashMap<ChatKey, Slot>>>,
+    chats: Arc<Mutex<Chats>>,
     // `None` only while it is dropped.
     guard: Option<OwnedMutexGuard<Option<Box<Live>>>>,
 }
 
+/// A chat that has been silent.
+pub(crate) struct Review {
+    pub(crate) held: Held,
+    /// Whether that was long enough for its conversation to be unloaded.
+    pub(crate) is_at_rest: bool,
+}
+
 impl LiveChats {
+    /// See [`crate::bot::BotBuilder::unload_after`].
+    pub(crate) fn new(unload_after: Option<Duration>) -> Self {
+        let review_after = unload_after.unwrap_or(REVIEW_AFTER).clamp(REVIEW_STEP, REVIEW_AFTER);
+        let chats = Chats { all: HashMap::default(), reviews: BTreeSet::new(), review_after };
+        Self { chats: Arc::new(Mutex::new(chats)), left: watch::channel(()).0, unload_after }
+    }
+
     /// The chat's slot, once nobody else holds it.
-    pub(crate) async fn hold(&self, chat: &ChatKey) -> Held {
+    pub(crate) async fn hold(&self, chat: &ChatKey, now: BootInstant) -> Held {
         let mut left = self.left.subscribe();
         let guard = loop {
-            let slot = self.slots.lock().entry(chat.clone()).or_default().clone();
             tokio::select! {
                 biased;
-                guard = slot.lock_owned() => break guard,
+                guard = self.slot(chat, now).lock_owned() => break guard,
                 // The sender is `self`'s own.
                 _ = left.changed() => {}
             }
         };
-        Held { chat: chat.clone(), slots: self.slots.clone(), guard: Some(guard) }
+        Held { chat: chat.clone(), chats: self.chats.clone(), guard: Some(guard) }
+    }
+
+    fn slot(&self, key: &ChatKey, now: BootInstant) -> Slot {
+        let Chats { all, reviews, review_after } = &mut *self.chats.lock();
+        let Some(chat) = all.get_mut(key) else {
+            let slot = Slot::default();
+            all.insert(key.clone(), Chat { slot: slot.clone(), used_at: now, review_at: None });
+            return slot;
+        };
+        chat.used_at = now;
+        // After a long silence its review is far off.
+        if let Some(at) = chat.review_at.take_if(|at| *at > now + *review_after) {
+            reviews.remove(&(at, key.clone()));
+        }
+        chat.slot.clone()
+    }
+
+    /// When to ask for the next review, whichever chats speak until then.
+    pub(crate) fn next_review_at(&self, now: BootInstant) -> BootInstant {
+        let chats = self.chats.lock();
+        let first = chats.reviews.first().map_or(BootInstant::never(), |(at, _)| *at);
+        first.min(now + chats.review_after)
+    }
+
+    /// Takes some of the reviews that are due, and returns those whose chats have been silent and are not held.
+    pub(crate) fn take_reviews(&self, now: BootInstant) -> Vec<Review> {
+        let Chats { all, reviews, review_after } = &mut *self.chats.lock();
+        if all.capacity() > ROOM_MIN.max(all.len() * 8) {
+            all.shrink_to(all.len() * 2);
+        }
+        let mut taken = Vec::new();
+        for _ in 0..REVIEWS_AT_ONCE {
+            let is_due = reviews.first().is_some_and(|(at, _)| *at <= now);
+            let Some((_, key)) = is_due.then(|| reviews.pop_first()).flatten() else { break };
+            let chat = all.get_mut(&key).expect("a chat's review is removed with it");
+            let silent = now - chat.used_at;
+            let is_silent = silent >= *review_after;
+            // So a chat that never speaks again is reviewed twenty times in a year.
+            let next = if is_silent { silent * 2 } else { *review_after };
+            let rests = self.unload_after.filter(|after| *after > silent);
+            let at = chat.used_at + rests.map_or(next, |after| after.min(next));
+            if is_silent && let Ok(guard) = chat.slot.clone().try_lock_owned() {
+                let held =
+                    Held { chat: key.clone(), chats: self.chats.clone(), guard: Some(guard) };
+                let is_at_rest = self.unload_after.is_some_and(|after| silent >= after);
+                taken.push(Review { held, is_at_rest });
+            }
+            chat.review_at = Some(at);
+            reviews.insert((at, key));
+        }
+        taken
     }
 
     /// Leaves the chat's slot to whoever holds it: the chat's next turn gets another. For a turn
     /// that was taken from a step which does not let go.
     pub(crate) fn abandon(&self, chat: &ChatKey) {
-        self.slots.lock().remove(chat);
+        self.chats.lock().remove(chat);
         self.left.send_replace(());
     }
 
     /// How many chats are known here: conversations that wait, and turns at work.
     pub(crate) fn len(&self) -> usize {
-        self.slots.lock().len()
+        self.chats.lock().all.len()
     }
 
     /// Cuts every conversation that waits. What is worked on has lost its turn, and its slot is left
     /// to it: a step that does not let go must not keep the chat's later turns waiting.
     pub(crate) fn clear(&self) {
-        let slots = std::mem::take(&mut *self.slots.lock());
-        for slot in slots.into_values() {
-            if let Ok(mut live) = slot.try_lock() {
+        let (all, _reviews) = {
+            let mut chats = self.chats.lock();
+            (std::mem::take(&mut chats.all), std::mem::take(&mut chats.reviews))
+        };
+        for chat in all.into_values() {
+            if let Ok(mut live) = chat.slot.try_lock() {
                 *live = None;
             }
         }
@@ -133,6 +255,10 @@ impl LiveChats {
 }
 
 impl Held {
+    pub(crate) fn chat(&self) -> &ChatKey {
+        &self.chat
+    }
+
     pub(crate) fn take(&mut self) -> Option<Box<Live>> {
         self.guard.as_mut().and_then(|live| live.take())
     }
@@ -147,16 +273,16 @@ impl Held {
 impl Drop for Held {
     fn drop(&mut self) {
         let Some(guard) = self.guard.take() else { return };
-        let empty = guard.is_none();
-        let mut slots = self.slots.lock();
-        // One count is the map's, one is the guard's; more means that somebody waits for it. An
-        // abandoned slot is not the map's any more.
-        let mine = OwnedMutexGuard::mutex(&guard);
-        let alone = slots
-            .get(&self.chat)
-            .is_some_and(|slot| Arc::ptr_eq(slot, mine) && Arc::strong_count(slot) == 2);
-        if empty && alone {
-            slots.remove(&self.chat);
+        let chats = &mut *self.chats.lock();
+        // An abandoned slot is not the map's any more.
+        let is_mine = |chat: &&mut Chat| Arc::ptr_eq(&chat.slot, OwnedMutexGuard::mutex(&guard));
+        let Some(chat) = chats.all.get_mut(&self.chat).filter(is_mine) else { return };
+        // One count is the map's, one is the guard's; more means that somebody waits for it.
+        if guard.is_none() && Arc::strong_count(&chat.slot) == 2 {
+            chats.remove(&self.chat);
+        } else if chat.review_at.is_none() {
+            let at = *chat.review_at.insert(chat.used_at + chats.review_after);
+            chats.reviews.insert((at, self.chat.clone()));
         }
     }
 }

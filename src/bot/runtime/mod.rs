@@ -9,10 +9,12 @@
 //! | `turn_loop` | takes granted turns and has them worked on |
 //! | `interrupted` | messages whose process ended are handled apart |
 //! | `live_chats` | conversations that wait in this process's memory |
+//! | `eviction` | frees those that are outdated or at rest |
 //! | `timers` | ends waits that take too long |
 //! | `step_timer` | stops steps that block their thread |
 
 pub(crate) mod drain;
+mod eviction;
 mod hand_on;
 pub(crate) mod interrupted;
 pub(crate) mod lifecycle;

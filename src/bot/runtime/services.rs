@@ -29,7 +29,7 @@ use crate::types::ChatKey;
 use crate::types::Message;
 use crate::watch;
 
-/// LiveChats handled at once; further turns wait, granted, until one is done.
+/// Chats handled at once; further turns wait, granted, until one is done.
 pub(crate) const TURNS_AT_ONCE_MAX: usize = 4096;
 /// Turns that pause at once before their messages are tried again. Each costs some kilobytes.
 pub(crate) const PAUSES_AT_ONCE_MAX: usize = 65_536;

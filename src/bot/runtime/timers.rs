@@ -66,7 +66,7 @@ impl Timer {
     /// Drops the copy, unless a turn of this replica was what moved the stored conversation on: then
     /// the memory that turn left matches it.
     async fn drop_copy(&self, runtime: &Runtime) {
-        let mut held = runtime.chats.hold(&self.chat).await;
+        let mut held = runtime.chats.hold(&self.chat, runtime.clock.now()).await;
         let Some(live) = held.take() else { return };
         let same = self.core.as_ptr() == Arc::as_ptr(&live.core);
         let waits = same && self.waits().is_some();

@@ -97,7 +97,7 @@ pub(crate) async fn work(
 ) {
     let (services, began) = (runtime.services.clone(), runtime.clock.now());
     let _at_work = services.drain.handles(&message.chat.channel);
-    let mut held = runtime.chats.hold(&message.chat).await;
+    let mut held = runtime.chats.hold(&message.chat, began).await;
     let scope = Scope::new(services.clone(), turn, message, cause);
     TurnRun { runtime, scope, attempt, places: permits.into() }.run(&mut held).await;
     let now = services.clock.now();

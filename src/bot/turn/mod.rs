@@ -136,12 +136,8 @@ impl TurnRun {
         let row = row.map_err(|source| RuntimeError::Store { chat: self.chat(), source })?;
         let stored = row.as_ref().map(|row| row.revision);
         self.scope.set_stored(Stored::Known(stored));
-        let is_current = |live: &Live| match mine {
-            true => live.matching().with(stored),
-            // Whoever had the chat since has not touched its conversation. Only fenced writes tell that.
-            false => self.runtime.fenced_store && live.matching().is_exactly(stored),
-        };
-        if let Some(live) = held.take().filter(|live| is_current(live)) {
+        let fenced = self.runtime.fenced_store;
+        if let Some(live) = held.take().filter(|live| live.is_current(stored, mine, fenced)) {
             return Ok(OpenConversation::Memory(live));
         }
         Ok(match row.map(|row| Checkpoint::decode(&row.value)) {
