@@ -254,8 +254,10 @@ async fn l6_turns_are_measured_with_the_time_line_of_a_commit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn l6_a_group_with_chats_is_measured_as_it_is_copied_restarted_and_joined() {
     let _arena = Arena::enter().await;
-    let made = Made::make("l6_size", &["size", "--chats", "1100", "--seconds", "1"]).unwrap();
+    let args = "size --chats 1100 --seconds 1 --conversations --unload-after 1s";
+    let made = Made::make("l6_size", &args.split(' ').collect::<Vec<_>>()).unwrap();
     made.is_well(1);
+    assert_eq!(made.document["figures"]["conversations_in_memory"]["p50"], 0.0);
     for figure in ["rss_filled", "rss_restarted", "restart", "snapshot", "join", "restore"] {
         assert_eq!(made.samples(figure), 1);
     }

@@ -134,6 +134,12 @@ pub(crate) struct SizeArgs {
     /// How many chats; four nodes hold them in this machine's memory
     #[arg(long, default_value_t = 100_000, value_name = "N")]
     pub(crate) chats: u32,
+    /// Leave each chat waiting in a conversation of a persistent flow
+    #[arg(long)]
+    pub(crate) conversations: bool,
+    /// Unload a conversation whose chat has been silent for so long
+    #[arg(long, value_name = "TIME", value_parser = time, requires = "conversations")]
+    pub(crate) unload_after: Option<Duration>,
     /// For how long each rate and latency is measured
     #[arg(long, default_value_t = 10, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3_600))]
     pub(crate) seconds: u32,

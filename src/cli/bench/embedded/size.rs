@@ -13,13 +13,14 @@ use tokio::time::{sleep, timeout};
 
 use super::cluster::{Cluster, Who};
 use super::{Fault, load, process};
-use crate::bot::{Bot, Coordination, Ctx, Route};
+use crate::bot::{Bot, Convo, Coordination, Ctx, Flow, FlowId, Next, Route};
 use crate::cli::bench::args::SizeArgs;
 use crate::cli::bench::report::{Checks, Report};
 use crate::cli::output::with_progress;
 use crate::coordinator::CoordinatorOptions;
 use crate::provider::webhook::WebhookProvider;
 use crate::raft;
+use crate::steps;
 use crate::store::{GroupStore, Store};
 use crate::tls::Mode;
 use crate::types::{ChatKey, Message, Prefix};
@@ -35,18 +36,36 @@ const SAMPLE: u32 = 10_000;
 /// What an open console asks for, once a second.
 const CONSOLE: [&str; 3] = ["/cluster/status", "/console/state?after=0", "/bot/dead"];
 
+const GREETING: &str = "Hello! What would you like to eat today?";
+
+steps! { enum At { Dish } }
+
+const ORDER: FlowId<()> = FlowId::new("order");
+
+async fn order(_at: At, c: &mut Convo<()>) -> crate::bot::Result<Next<At>> {
+    c.ask(GREETING).await?;
+    c.end()
+}
+
 /// Measures.
 pub(crate) async fn run(program: &Path, tls: Mode, args: &SizeArgs) -> Result<Report, Fault> {
-    let SizeArgs { chats, seconds, .. } = *args;
+    let SizeArgs { chats, seconds, conversations, unload_after, .. } = *args;
     let length = Duration::from_secs(seconds.into());
-    let mut report =
-        Report::new(format!("botmesh bench size --chats {chats} --seconds {seconds}"), 1);
+    let mut command = format!("botmesh bench size --chats {chats} --seconds {seconds}");
+    command.extend(conversations.then_some(" --conversations"));
+    command.extend(unload_after.map(|after| format!(" --unload-after {}ms", after.as_millis())));
+    let mut report = Report::new(command, 1);
     let mut cluster = Cluster::start(program, tls).await?;
     idle(&cluster, "empty", &[], seconds, &mut report).await?;
     idle(&cluster, "empty_with_console", &CONSOLE, seconds, &mut report).await?;
 
-    report.add("fill", "s", timed("chats talk", fill(&cluster, chats)).await?);
+    let room = Arc::new(Semaphore::new(UNDER_WAY as usize));
+    let bot = start_bot(&cluster, args, room.clone()).await?;
+    report.add("fill", "s", timed("chats talk", fill(&bot, &room, chats)).await?);
     with_progress(|| "save points".to_owned(), cluster.saved()).await;
+    report.add("rss_filled_with_bot", "MiB", vec![process::resident_mib(std::process::id())?]);
+    report.add("conversations_in_memory", "1", vec![bot.chats_in_memory() as f64]);
+    bot.stop().await?;
     idle(&cluster, "filled", &[], seconds, &mut report).await?;
 
     read_back(&cluster, chats, &mut report).await?;
@@ -127,19 +146,34 @@ async fn read_back(cluster: &Cluster, chats: u32, report: &mut Report) -> Result
     Ok(())
 }
 
-async fn fill(cluster: &Cluster, chats: u32) -> Result<(), Fault> {
+/// A bot on the node of this process. It adds a permit to `handled` for each message.
+async fn start_bot(
+    cluster: &Cluster,
+    args: &SizeArgs,
+    handled: Arc<Semaphore>,
+) -> Result<Bot, Fault> {
     let store = GroupStore::new(cluster.group(), Prefix::new("size")?);
     let coordination = Coordination::new(store.coordinator(CoordinatorOptions::default()));
-    let room = Arc::new(Semaphore::new(UNDER_WAY as usize));
-    let handled = room.clone();
-    let bot = Bot::builder().on(Route::Any, async move |ctx: &mut Ctx| {
-        ctx.reply("Hello! What would you like to eat today?").await?;
+    let converses = args.conversations;
+    let mut bot = Bot::builder().flow(Flow::new(ORDER, order).persistent());
+    bot = bot.on(Route::Any, async move |ctx: &mut Ctx| {
+        match converses {
+            true => ctx.enter(ORDER, ()).await?,
+            false => ctx.reply(GREETING).await?,
+        }
         handled.add_permits(1);
         Ok(())
     });
+    if let Some(silence) = args.unload_after {
+        bot = bot.unload_after(silence);
+    }
     let bot = bot.provider(WebhookProvider::new("web")).store(store).coordination(coordination);
     let bot = bot.build().await?;
     bot.start().await?;
+    Ok(bot)
+}
+
+async fn fill(bot: &Bot, room: &Semaphore, chats: u32) -> Result<(), Fault> {
     let message = |n| Message::text(format!("m-{n}"), chat(n), "hello");
     for first in (0..chats).step_by(AT_ONCE as usize) {
         let count = AT_ONCE.min(chats - first);
@@ -147,5 +181,5 @@ async fn fill(cluster: &Cluster, chats: u32) -> Result<(), Fault> {
         bot.link().deliver((first..first + count).map(message).collect()).await?;
     }
     timeout(PATIENCE, room.acquire_many(UNDER_WAY)).await??.forget();
-    Ok(bot.stop().await?)
+    Ok(())
 }
