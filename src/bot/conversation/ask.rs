@@ -56,21 +56,28 @@ pub struct Ask<'c, S, T = String> {
 }
 
 /// What is asked, and what is said where no answer would do.
+///
+/// A content takes 600 bytes, and each future that this passes through keeps room for it while the conversation waits.
 struct Question {
-    content: Content,
+    content: Arc<Content>,
     attempts: Option<u32>,
-    exhausted: Option<Content>,
+    exhausted: Option<Box<Content>>,
 }
 
 impl Question {
+    fn add_buttons<B: Into<Button>>(&mut self, buttons: impl IntoIterator<Item = B>) {
+        let content = Arc::make_mut(&mut self.content);
+        *content = std::mem::take(content).buttons(buttons);
+    }
+
     /// What is said to ask again: with all there is to choose from.
-    fn again(&self, text: Option<String>) -> Content {
+    fn again(&self, text: Option<String>) -> Arc<Content> {
         let Some(text) = text else { return self.content.clone() };
-        let Content { buttons, list, .. } = &self.content;
+        let Content { buttons, list, .. } = &*self.content;
         let mut again = Content::text(text).buttons(buttons.iter().cloned());
         again.list.clone_from(list);
         again.numbers_many = self.content.numbers_many;
-        again
+        Arc::new(again)
     }
 }
 
@@ -95,7 +102,7 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
             let value = read(&message).ok_or(None);
             Box::pin(std::future::ready(value))
         });
-        let question = Question { content, attempts: None, exhausted: None };
+        let question = Question { content: Arc::new(content), attempts: None, exhausted: None };
         Self { convo, question, read }
     }
 }
@@ -104,7 +111,7 @@ impl<'c, S> Ask<'c, S, String> {
     /// Shows these as buttons, or by number; other answers are taken, too. [`Ask::choice`] takes none
     /// but these.
     pub fn buttons<B: Into<Button>>(mut self, buttons: impl IntoIterator<Item = B>) -> Self {
-        self.question.content = self.question.content.buttons(buttons);
+        self.question.add_buttons(buttons);
         let shown: Vec<(String, String)> = owned(&self.question.content);
         let read = self.read;
         let read: Reader<String> = Box::new(move |message| {
@@ -150,8 +157,8 @@ impl<'c, S> Ask<'c, S, String> {
         let shown = buttons.iter().map(|button| (button.id.clone(), button.title.clone()));
         let shown: Vec<(String, String)> = shown.collect();
         let Self { convo, mut question, read } = self;
-        question.content = question.content.buttons(buttons);
-        question.content.numbers_many = true;
+        question.add_buttons(buttons);
+        Arc::make_mut(&mut question.content).numbers_many = true;
         let read: Reader<T> = Box::new(move |message| {
             let value = chosen(&shown, &message).map(|at| values[at].clone()).ok_or(None);
             let before = read(message);
@@ -166,7 +173,7 @@ impl<'c, S> Ask<'c, S, String> {
         let [yes, no] = [true, false].map(|answer| Button::from(words.title(answer)));
         let shown = [(yes.id.clone(), true), (no.id.clone(), false)];
         let Self { convo, mut question, read } = self;
-        question.content = question.content.buttons([yes, no]);
+        question.add_buttons([yes, no]);
         let read: Reader<bool> = Box::new(move |message| {
             let tapped = message.choice();
             let tapped = tapped.and_then(|one| shown.iter().find(|(id, _)| *id == one.id));
@@ -292,7 +299,7 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
 
     /// What is said where the [`attempts`](Ask::attempts) are used up.
     pub fn say_on_exhausted(mut self, content: impl Into<Content>) -> Self {
-        self.question.exhausted = Some(content.into());
+        self.question.exhausted = Some(Box::new(content.into()));
         self
     }
 
@@ -326,9 +333,7 @@ async fn asked<T: Send + 'static>(
     let mut question = core.begin_question();
     let mut said = asked.content.clone();
     loop {
-        core.asks(&said);
-        said.is_question = true;
-        core.say(said).await?;
+        core.ask(said).await?;
         let Some(message) = core.answer(question, within).await? else { return Ok(None) };
         match read(message).await {
             Ok(value) => return Ok(Some(value)),
@@ -337,7 +342,7 @@ async fn asked<T: Send + 'static>(
         question.tries += 1;
         if let Some(attempts) = asked.attempts.filter(|attempts| question.tries >= *attempts) {
             if let Some(last) = asked.exhausted {
-                Box::pin(core.say(last)).await?;
+                core.say(*last).await?;
             }
             core.exhausted();
             return Err(ConvoError::AttemptsExhausted { attempts });

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use serde_json::Value;
 
@@ -108,8 +109,8 @@ struct Inner {
     // A question gave up and nothing was done about it since.
     exhausted: bool,
     // What was asked last, and what the last answer was to.
-    question: Option<Content>,
-    answered: Option<Content>,
+    question: Option<Arc<Content>>,
+    answered: Option<Arc<Content>>,
     // Said in other chats in this step, since the message at work came.
     posts: u32,
     // The message at work, and the visit at which it came.
@@ -338,15 +339,17 @@ impl Core {
         Question { number, tries }
     }
 
-    /// This is asked, or asked again.
-    pub(crate) fn asks(&self, question: &Content) {
-        self.inner.lock().question = Some(question.clone());
+    /// Asks this, or asks it again.
+    pub(crate) fn ask(&self, question: Arc<Content>) -> BoxFuture<'_, Result<(), ConvoError>> {
+        let said = Content { is_question: true, ..Content::clone(&question) };
+        self.inner.lock().question = Some(question);
+        self.say(said)
     }
 
     /// What it waits for an answer to.
     pub(crate) fn question(&self) -> Option<Content> {
         let inner = self.inner.lock();
-        inner.question.clone().filter(|_| inner.stand.waits.is_some())
+        inner.question.as_deref().filter(|_| inner.stand.waits.is_some()).cloned()
     }
 
     /// Whether a message is a further picture of an album that has answered another question already.
@@ -430,10 +433,9 @@ impl Core {
         self.inner.lock().came_at = visit;
     }
 
-    /// Says something, unless it was said before.
-    pub(crate) async fn say(&self, content: Content) -> Result<(), ConvoError> {
-        let scope = self.scope()?;
-        self.say_in(&*scope, content).await
+    /// Says something, unless it was said before. Boxed, or each step would keep room for it while it waits.
+    pub(crate) fn say(&self, content: Content) -> BoxFuture<'_, Result<(), ConvoError>> {
+        Box::pin(async move { self.say_in(&*self.scope()?, content).await })
     }
 
     /// The same for the runtime, under a turn that the conversation is not lent.
