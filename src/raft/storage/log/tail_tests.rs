@@ -252,7 +252,7 @@ async fn m5_a_log_without_a_tail_is_opened_and_gets_one() {
 }
 
 /// A directory's files while they are changed, as `kill -9` would leave them: what was copied
-/// within one instant.
+/// within one instant. It ends once the sender of `done` is gone, which can be asked for again if a copy fails.
 fn snapshots(root: &Path, done: &std::sync::mpsc::Receiver<()>) -> Vec<PathBuf> {
     let live = root.join("live");
     let stamp = || ["log.tail", "log.marker", "log/db"].map(|name| fs::read(live.join(name)).ok());
@@ -260,8 +260,8 @@ fn snapshots(root: &Path, done: &std::sync::mpsc::Receiver<()>) -> Vec<PathBuf> 
     loop {
         // What the disk is given here, the log waits behind: on a busy one there is no end to it.
         let is_last = match kept.len() < COPIES_MAX {
-            true => done.try_recv().is_ok(),
-            false => done.recv().is_ok(),
+            true => done.try_recv() == Err(std::sync::mpsc::TryRecvError::Disconnected),
+            false => done.recv().is_err(),
         };
         let to = root.join(format!("copy-{}", kept.len()));
         fs::create_dir(&to).unwrap();
@@ -297,7 +297,7 @@ async fn m4_what_sled_does_alone_may_be_cut_off_anywhere() {
             log.truncate_after(Some(test_log_id(1, 60))).await.unwrap();
         }
         log.save_vote(&Vote::new(9, 1)).await.unwrap();
-        stop.send(()).unwrap();
+        drop(stop);
         for root in copies.join().unwrap() {
             let (mut log, all) = reopened(&root).await;
             let last = log.get_log_state().await.unwrap().last_log_id;
