@@ -254,13 +254,22 @@ async fn l6_turns_are_measured_with_the_time_line_of_a_commit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn l6_a_group_with_chats_is_measured_as_it_is_copied_restarted_and_joined() {
     let _arena = Arena::enter().await;
-    let args = "size --chats 1100 --seconds 1 --conversations --unload-after 1s";
-    let made = Made::make("l6_size", &args.split(' ').collect::<Vec<_>>()).unwrap();
+    let made = Made::make("l6_size", &["size", "--chats", "1100", "--seconds", "1"]).unwrap();
     made.is_well(1);
-    assert_eq!(made.document["figures"]["conversations_in_memory"]["p50"], 0.0);
     for figure in ["rss_filled", "rss_restarted", "restart", "snapshot", "join", "restore"] {
         assert_eq!(made.samples(figure), 1);
     }
     let mib = made.document["figures"]["backup_file"]["p50"].as_f64().unwrap();
     assert!(mib * f64::from(1 << 20) > 1_100.0 * 100.0, "the chats are in the backup: {mib} MiB");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn r5_conversations_are_counted_in_memory_unless_they_are_unloaded() {
+    let _arena = Arena::enter().await;
+    for (unloading, kept) in [(&[][..], 300.0), (&["--unload-after", "1s"][..], 0.0)] {
+        let size = ["size", "--chats", "300", "--seconds", "1", "--conversations"];
+        let made = Made::make("r5_conversations", &[&size[..], unloading].concat()).unwrap();
+        made.is_well(1);
+        assert_eq!(made.document["figures"]["conversations_in_memory"]["p50"], kept);
+    }
 }
