@@ -63,7 +63,7 @@ pub(crate) async fn declare(
 ) -> Result<(), Unavailable> {
     let deadline = member.clock.now() + within;
     let command = Command::DeclareDead { process };
-    let asked = member.proposals.execute(command, None, deadline, || member.unavailable_reason());
+    let asked = member.proposals.execute(command, None, deadline);
     match asked.await {
         Ok(_) => Ok(()),
         Err(ExecuteError::NotExecuted(why) | ExecuteError::OutcomeUnknown(why)) => Err(why),

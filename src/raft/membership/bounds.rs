@@ -66,8 +66,7 @@ async fn agree(member: &Member, command: &Command) -> Result<(), ExecuteError> {
     member.is_understood(command, deadline).await.map_err(ExecuteError::NotExecuted)?;
     // Another may lead by now, and have been told others.
     if member.role() == Role::Leader {
-        let unavailable_reason = || member.unavailable_reason();
-        member.proposals.execute(command.clone(), None, deadline, unavailable_reason).await?;
+        member.proposals.execute(command.clone(), None, deadline).await?;
         tracing::info!(bounds = ?command, "the group keeps these bounds from now on");
     }
     Ok(())

@@ -165,7 +165,7 @@ async fn raise(member: &Member) {
     }
     let deadline = member.clock.now() + RAISE_WITHIN;
     let command = Command::RaiseLevel { level };
-    match member.proposals.execute(command, None, deadline, || member.unavailable_reason()).await {
+    match member.proposals.execute(command, None, deadline).await {
         Ok(_) => tracing::info!(level, "the group uses commands up to this level from now on"),
         Err(error) => tracing::debug!(level, %error, "the level is not raised yet"),
     }

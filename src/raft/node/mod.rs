@@ -252,7 +252,7 @@ impl Group for Node {
     async fn execute(&self, command: Command, deadline: BootInstant) -> ProposalResult {
         let member = self.inner.takes(&command, deadline).await?;
         let renewal = member.lease_renewed(&command);
-        member.proposals.execute(command, renewal, deadline, || member.unavailable_reason()).await
+        member.proposals.execute(command, renewal, deadline).await
     }
 
     async fn execute_by(
@@ -262,7 +262,7 @@ impl Group for Node {
         by: BootInstant,
     ) -> ProposalResult {
         let member = self.inner.takes(&command, by).await?;
-        member.proposals.execute_by(command, latest, by, || member.unavailable_reason()).await
+        member.proposals.execute_by(command, latest, by).await
     }
 
     async fn barrier(&self, deadline: BootInstant) -> Result<(), Unavailable> {

@@ -225,6 +225,7 @@ impl NodeState {
             let proposals = member.proposals.clone();
             self.tasks.spawn(async move { proposals.run_lane(lane, &carrier).await });
         }
+        self.tasks.spawn(member.proposals.run_deadlines(MemberTransport(member.clone())));
         tasks::spawn(self, &member);
         death_report::spawn(self, &member);
         *self.member.write() = Some(member);

@@ -84,9 +84,7 @@ async fn expire_sessions(inner: Arc<NodeState>, member: Arc<Member>) {
             let deadline = member.clock.now() + EXPIRE_WITHIN;
             inner.tasks.spawn(async move {
                 let command = Command::ExpireSession { session, seq };
-                let unavailable_reason = || member.unavailable_reason();
-                let done =
-                    member.proposals.execute(command, None, deadline, unavailable_reason).await;
+                let done = member.proposals.execute(command, None, deadline).await;
                 tracing::info!(%session, seq, ?done, "session ran out");
             });
         }
@@ -106,9 +104,7 @@ async fn finish_endings(member: Arc<Member>) {
         }
         if member.role() == crate::raft::types::Role::Leader {
             let deadline = member.clock.now() + EXPIRE_WITHIN;
-            let unavailable_reason = || member.unavailable_reason();
-            let done =
-                member.proposals.execute(Command::Noop, None, deadline, unavailable_reason).await;
+            let done = member.proposals.execute(Command::Noop, None, deadline).await;
             if done.is_ok() {
                 continue;
             }

@@ -1,148 +1,269 @@
 //! One lane: what waits in it, what it has in flight, and who waits for the answers.
+//!
+//! Invariant: until it is answered, a caller is either with a command that waits or in the flight. It moves between the
+//! two under one lock, so where it is found tells whether its command may have been sent.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::ProposalResult;
+use super::{ProposalResult, shutting_down};
 use crate::clock::BootInstant;
 use crate::group::{ExecuteError, Unavailable};
 use crate::machine::{BatchReply, Command, Reply};
 
-/// A command's way: waiting → sent, or waiting → taken back. One atomic, so that lane and caller
-/// agree on which came first.
-pub(crate) const WAITING: u8 = 0;
-pub(crate) const SENT: u8 = 1;
-pub(crate) const TAKEN_BACK: u8 = 2;
+/// The most commands of one batch.
+pub(super) const BATCH_COMMANDS_MAX: usize = 1024;
+/// The most bytes of one batch, except that one command always fits.
+pub(super) const BATCH_BYTES_MAX: usize = 256 << 10;
 
+/// A command that waits.
 #[derive(Debug)]
-pub(crate) struct Pending {
-    pub(crate) command: Command,
-    /// About how many bytes it takes in a batch.
-    pub(crate) weight: usize,
+pub(super) struct Pending {
+    pub(super) command: Command,
+    pub(super) caller: Caller,
+}
+
+/// Who waits for the answer to a command, and on what terms.
+#[derive(Debug)]
+pub(super) struct Caller {
+    /// `None` once it was told.
+    pub(super) answer: Option<oneshot::Sender<ProposalResult>>,
+    pub(super) asked: BootInstant,
+    pub(super) deadline: BootInstant,
     /// Set on renewals: not to enter a batch after this.
-    pub(crate) stale_at: Option<BootInstant>,
+    pub(super) stale_at: Option<BootInstant>,
     /// Set where it waits so long for others to share its batch.
-    pub(crate) rides_until: Option<BootInstant>,
-    pub(crate) asked: BootInstant,
-    pub(crate) state: Arc<AtomicU8>,
-    pub(crate) caller: oneshot::Sender<ProposalResult>,
-}
-
-impl Pending {
-    /// Moves it from waiting to sent; `false` where the caller took it back.
-    pub(crate) fn claim(&self) -> bool {
-        let claimed =
-            self.state.compare_exchange(WAITING, SENT, Ordering::AcqRel, Ordering::Acquire);
-        claimed.is_ok()
-    }
-}
-
-/// What a batch does not carry of its commands, for when they go back.
-pub(crate) struct Extra {
-    pub(crate) weight: usize,
-    pub(crate) stale_at: Option<BootInstant>,
-    pub(crate) rides_until: Option<BootInstant>,
-    pub(crate) asked: BootInstant,
-}
-
-/// Who waits for the answer to a command in flight.
-#[derive(Debug)]
-pub(crate) struct Caller {
-    pub(crate) answer: oneshot::Sender<ProposalResult>,
-    pub(crate) state: Arc<AtomicU8>,
-    /// How long a renewal may wait.
-    pub(crate) renews_within: Option<Duration>,
+    pub(super) rides_until: Option<BootInstant>,
+    /// About how many bytes its command takes in a batch.
+    pub(super) weight: usize,
 }
 
 impl Caller {
-    pub(crate) fn tell(self, reply: Reply) {
-        let answer = match (self.renews_within, reply) {
+    fn tell(&mut self, result: ProposalResult) {
+        if let Some(answer) = self.answer.take() {
+            // Whoever asked may be gone.
+            let _ = answer.send(result);
+        }
+    }
+
+    fn reply(&mut self, reply: Reply) {
+        self.tell(match (self.stale_at, reply) {
             // No renewal is answered so: it came too late, and was made nothing of.
-            (Some(waited), Reply::Done) => {
-                Err(ExecuteError::NotExecuted(Unavailable::Timeout { waited }))
-            }
+            (Some(stale_at), Reply::Done) => Err(ExecuteError::NotExecuted(self.timeout(stale_at))),
             (_, reply) => Ok(reply),
-        };
-        // Whoever asked may be gone.
-        let _ = self.answer.send(answer);
+        });
+    }
+
+    fn timeout(&self, at: BootInstant) -> Unavailable {
+        Unavailable::Timeout { waited: at - self.asked }
+    }
+
+    /// A caller that is gone has no deadline: dropping the call does not take its command back.
+    fn is_overdue(&self, now: BootInstant) -> bool {
+        self.deadline <= now && self.answer.as_ref().is_some_and(|answer| !answer.is_closed())
     }
 }
 
 /// The batch a lane has in flight.
 #[derive(Debug)]
-pub(crate) struct Flight {
-    pub(crate) serial: u64,
-    pub(crate) callers: Vec<Caller>,
+struct Flight {
+    serial: u64,
+    /// One for each command.
+    callers: Vec<Caller>,
     /// Set where the machine waits for another serial.
-    pub(crate) gap: Option<u64>,
+    gap: Option<u64>,
+}
+
+/// What a batch is made of.
+#[derive(Debug, Default)]
+pub(super) struct Taken {
+    pub(super) commands: Vec<Command>,
+    /// The place of each renewal among them, and when it is too old.
+    pub(super) renewals: Vec<(usize, BootInstant)>,
+    /// When the first renewal was asked for.
+    pub(super) renewed: Option<BootInstant>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// In the order they were asked.
+    waiting: VecDeque<Pending>,
+    /// Taken out by the apply that answers it.
+    flight: Option<Flight>,
+    is_closed: bool,
 }
 
 #[derive(Debug)]
-pub(crate) struct Lane {
+pub(super) struct Lane {
     /// How many commands wait in this lane and those it shares a bound with.
-    pub(crate) count: Arc<AtomicUsize>,
-    /// In the order they were asked. A plain mutex: held for a push or a drain.
-    pub(crate) waiting: Mutex<VecDeque<Pending>>,
+    count: Arc<AtomicUsize>,
+    state: Mutex<State>,
     /// Raised when something waits.
-    pub(crate) filled: Notify,
-    /// Taken out by the apply that answers it.
-    pub(crate) flight: Mutex<Option<Flight>>,
+    pub(super) filled: Notify,
     /// Raised when the flight has landed.
-    pub(crate) landed: Notify,
+    landed: Notify,
 }
 
 impl Lane {
-    pub(crate) fn new(count: Arc<AtomicUsize>) -> Self {
-        let (waiting, filled) = (Mutex::default(), Notify::new());
-        Self { count, waiting, filled, flight: Mutex::default(), landed: Notify::new() }
+    pub(super) fn new(count: Arc<AtomicUsize>) -> Self {
+        Self { count, state: Mutex::default(), filled: Notify::new(), landed: Notify::new() }
+    }
+
+    /// Commands that wait here.
+    pub(super) fn len(&self) -> usize {
+        self.state.lock().waiting.len()
+    }
+
+    /// Commands that wait here and in the lanes that it shares a bound with.
+    pub(super) fn shared_len(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Has a command wait, unless `waiting_max` do.
+    pub(super) fn push(&self, pending: Pending, waiting_max: usize) -> Result<(), Unavailable> {
+        let mut state = self.state.lock();
+        if state.is_closed {
+            return Err(shutting_down());
+        }
+        let waiting = self.count.fetch_add(1, Ordering::Relaxed);
+        if waiting >= waiting_max {
+            self.count.fetch_sub(1, Ordering::Relaxed);
+            return Err(Unavailable::Overloaded { waiting });
+        }
+        state.waiting.push_back(pending);
+        drop(state);
+        self.filled.notify_one();
+        Ok(())
     }
 
     /// When a batch has to go: `None` = nothing waits, `Some(None)` = now, else at that instant.
-    pub(crate) fn due(&self) -> Option<Option<BootInstant>> {
-        let waiting = self.waiting.lock();
+    pub(super) fn due(&self) -> Option<Option<BootInstant>> {
         let mut first = None;
-        for one in waiting.iter() {
+        for one in &self.state.lock().waiting {
             // Under load the first that waits is one that does not ride.
-            let Some(until) = one.rides_until else { return Some(None) };
+            let Some(until) = one.caller.rides_until else { return Some(None) };
             first = Some(first.map_or(until, |first: BootInstant| first.min(until)));
         }
         first.map(Some)
     }
 
+    /// Takes the commands of the next batch, which is in flight from here on.
+    pub(super) fn take(&self, serial: u64, now: BootInstant) -> Option<Taken> {
+        let mut state = self.state.lock();
+        let most = state.waiting.len().min(BATCH_COMMANDS_MAX);
+        let mut taken = Taken { commands: Vec::with_capacity(most), ..Taken::default() };
+        let (mut callers, mut bytes) = (Vec::with_capacity(most), 0);
+        while let Some(next) = state.waiting.front() {
+            let is_full = callers.len() >= most || bytes + next.caller.weight > BATCH_BYTES_MAX;
+            if is_full && !callers.is_empty() {
+                break;
+            }
+            let Some(Pending { command, mut caller }) = state.waiting.pop_front() else { break };
+            self.count.fetch_sub(1, Ordering::Relaxed);
+            if caller.is_overdue(now) || caller.stale_at.is_some_and(|stale_at| now > stale_at) {
+                caller.tell(Err(ExecuteError::NotExecuted(caller.timeout(now))));
+                continue;
+            }
+            if let Some(stale_at) = caller.stale_at {
+                taken.renewals.push((callers.len(), stale_at));
+                taken.renewed = Some(taken.renewed.unwrap_or(caller.asked).min(caller.asked));
+            }
+            bytes += caller.weight;
+            taken.commands.push(command);
+            callers.push(caller);
+        }
+        if callers.is_empty() {
+            return None;
+        }
+        state.flight = Some(Flight { serial, callers, gap: None });
+        Some(taken)
+    }
+
+    /// Has the commands of a batch that no leader took wait again, before all others. `false` if it has landed.
+    pub(super) fn put_back(&self, commands: Vec<Command>) -> bool {
+        let mut state = self.state.lock();
+        let Some(flight) = state.flight.take() else { return false };
+        self.count.fetch_add(commands.len(), Ordering::Relaxed);
+        for (command, caller) in commands.into_iter().zip(flight.callers).rev() {
+            state.waiting.push_front(Pending { command, caller });
+        }
+        self.filled.notify_one();
+        true
+    }
+
+    /// Tells the callers whose deadline has passed, with `why` if a reason is known. Returns the next deadline.
+    pub(super) fn expire(&self, now: BootInstant, why: Option<&Unavailable>) -> BootInstant {
+        let mut next = BootInstant::never();
+        let mut expire = |caller: &mut Caller, error: fn(Unavailable) -> ExecuteError| {
+            let is_overdue = caller.is_overdue(now);
+            if is_overdue {
+                caller.tell(Err(error(why.cloned().unwrap_or_else(|| caller.timeout(now)))));
+            } else if caller.deadline > now {
+                next = next.min(caller.deadline);
+            }
+            is_overdue
+        };
+        let mut state = self.state.lock();
+        let before = state.waiting.len();
+        state.waiting.retain_mut(|one| !expire(&mut one.caller, ExecuteError::NotExecuted));
+        self.count.fetch_sub(before - state.waiting.len(), Ordering::Relaxed);
+        for caller in state.flight.iter_mut().flat_map(|flight| &mut flight.callers) {
+            expire(caller, ExecuteError::OutcomeUnknown);
+        }
+        next
+    }
+
+    /// Tells all callers, and takes no more.
+    pub(super) fn close(&self) {
+        let closed = State { is_closed: true, ..State::default() };
+        let State { waiting, flight, .. } = std::mem::replace(&mut *self.state.lock(), closed);
+        self.count.fetch_sub(waiting.len(), Ordering::Relaxed);
+        for mut one in waiting {
+            one.caller.tell(Err(ExecuteError::NotExecuted(shutting_down())));
+        }
+        for mut caller in flight.into_iter().flat_map(|flight| flight.callers) {
+            caller.tell(Err(ExecuteError::OutcomeUnknown(shutting_down())));
+        }
+    }
+
+    /// The serial of the batch in flight.
+    pub(super) fn in_flight(&self) -> Option<u64> {
+        self.state.lock().flight.as_ref().map(|flight| flight.serial)
+    }
+
     /// Answers the callers of a batch.
-    pub(crate) fn land(&self, serial: u64, reply: BatchReply) {
-        let mut slot = self.flight.lock();
-        let Some(flight) = slot.as_mut().filter(|flight| flight.serial == serial) else { return };
+    pub(super) fn land(&self, serial: u64, reply: BatchReply) {
+        let mut state = self.state.lock();
+        let Some(flight) = state.flight.as_mut().filter(|flight| flight.serial == serial) else {
+            return;
+        };
         if let BatchReply::Gap { next } = reply {
             // Nothing ran; the lane sends it again under the serial the machine waits for.
             flight.gap = Some(next);
             flight.serial = next;
             return;
         }
-        let Some(flight) = slot.take() else { return };
-        drop(slot);
+        let Some(Flight { mut callers, .. }) = state.flight.take() else { return };
+        drop(state);
         match reply {
             BatchReply::Applied(replies) => {
-                for (caller, reply) in flight.callers.into_iter().zip(replies) {
-                    caller.tell(reply);
-                }
+                callers.iter_mut().zip(replies).for_each(|(caller, reply)| caller.reply(reply));
             }
             BatchReply::Superseded { boot } => {
                 let why = format!("its data directory was opened again (boot {boot})");
-                for caller in flight.callers {
+                for caller in &mut callers {
                     let not = Unavailable::NotServing { why: why.clone() };
-                    let _ = caller.answer.send(Err(ExecuteError::NotExecuted(not)));
+                    caller.tell(Err(ExecuteError::NotExecuted(not)));
                 }
             }
             BatchReply::Forgotten | BatchReply::Gap { .. } => {
-                for caller in flight.callers {
+                for caller in &mut callers {
                     let lost = Unavailable::NotServing { why: "the answer was forgotten".into() };
-                    let _ = caller.answer.send(Err(ExecuteError::OutcomeUnknown(lost)));
+                    caller.tell(Err(ExecuteError::OutcomeUnknown(lost)));
                 }
             }
         }
@@ -150,17 +271,17 @@ impl Lane {
     }
 
     /// Returns once nothing is in flight.
-    pub(crate) async fn gone(&self) {
+    pub(super) async fn gone(&self) {
         loop {
             let landed = self.landed.notified();
-            if self.flight.lock().is_none() {
+            if self.in_flight().is_none() {
                 return;
             }
             landed.await;
         }
     }
 
-    pub(crate) fn gap(&self) -> Option<u64> {
-        self.flight.lock().as_mut().and_then(|flight| flight.gap.take())
+    pub(super) fn gap(&self) -> Option<u64> {
+        self.state.lock().flight.as_mut().and_then(|flight| flight.gap.take())
     }
 }

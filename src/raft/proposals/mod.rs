@@ -23,18 +23,19 @@
 //!   lands first counts, and its answer says which it was.
 //! * A command that rides opens no batch of its own before its time; any other command of its lane
 //!   takes it along.
-//! * A caller whose deadline passes takes its command back while it still waits, and only then is
-//!   it told *not executed*.
+//! * A command that still waits at its caller's deadline is taken back, and only then is the caller
+//!   told *not executed*.
 
+mod alarm;
 pub(crate) mod applied;
-pub(crate) mod lane;
+mod lane;
 pub(crate) mod read_barrier;
 pub(crate) mod routing;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -47,13 +48,10 @@ use crate::clock::{BootInstant, Clock};
 use crate::group::{ExecuteError, Unavailable};
 use crate::machine::{Batch, BatchReply, ClientId, Command, Machine, Reply};
 use crate::raft::timeline::{self, Stage};
-use lane::{Caller, Extra, Flight, Lane, Pending, SENT, TAKEN_BACK, WAITING};
+use alarm::Alarm;
+use lane::{BATCH_COMMANDS_MAX, Caller, Lane, Pending, Taken};
 use routing::{LANES, LEASE_LANE, lane_of, weight};
 
-/// The most commands of one batch.
-const BATCH_COMMANDS_MAX: usize = 1024;
-/// The most bytes of one batch, except that one command always fits.
-const BATCH_BYTES_MAX: usize = 256 << 10;
 /// How often a lane lets other tasks go first while they add to its next batch.
 const GATHER_TURNS_MAX: u32 = 16;
 /// First and longest pause before a batch is repeated.
@@ -112,6 +110,8 @@ pub(crate) struct Proposals {
     /// The most commands that wait by their key, and the most that wait to renew or to end something: what
     /// sheds load ends no lease.
     waiting_max: usize,
+    /// Set for the first deadline of all callers, or earlier.
+    alarm: Alarm,
     clock: Arc<dyn Clock>,
     stop: CancellationToken,
 }
@@ -127,7 +127,7 @@ impl Proposals {
         let lane =
             |number| Lane::new(if number == LEASE_LANE { Arc::default() } else { keyed.clone() });
         let lanes = Self::lane_numbers().map(lane).collect();
-        Self { client, lanes, waiting_max, clock, stop }
+        Self { client, lanes, waiting_max, alarm: Alarm::new(), clock, stop }
     }
 
     /// Queues a command and waits for its answer. `renewal` is the lease of what it renews.
@@ -136,9 +136,8 @@ impl Proposals {
         command: Command,
         renewal: Option<Duration>,
         deadline: BootInstant,
-        unavailable_reason: impl Fn() -> Option<Unavailable>,
     ) -> ProposalResult {
-        self.queue(command, renewal, None, deadline, unavailable_reason).await
+        self.queue(command, renewal, None, deadline).await
     }
 
     /// As `execute`, and until `latest` it may wait for another command to go with.
@@ -147,9 +146,8 @@ impl Proposals {
         command: Command,
         latest: BootInstant,
         deadline: BootInstant,
-        unavailable_reason: impl Fn() -> Option<Unavailable>,
     ) -> ProposalResult {
-        self.queue(command, None, Some(latest), deadline, unavailable_reason).await
+        self.queue(command, None, Some(latest), deadline).await
     }
 
     async fn queue(
@@ -158,55 +156,47 @@ impl Proposals {
         renewal: Option<Duration>,
         rides_until: Option<BootInstant>,
         deadline: BootInstant,
-        unavailable_reason: impl Fn() -> Option<Unavailable>,
     ) -> ProposalResult {
         let asked = self.clock.now();
-        if self.stop.is_cancelled() {
-            return Err(ExecuteError::NotExecuted(shutting_down()));
-        }
         let lane = &self.lanes[usize::from(lane_of(&command))];
-        let waiting = lane.count.fetch_add(1, Ordering::Relaxed);
-        if waiting >= self.waiting_max {
-            lane.count.fetch_sub(1, Ordering::Relaxed);
-            return Err(ExecuteError::NotExecuted(Unavailable::Overloaded { waiting }));
-        }
-        let (caller, mut answer) = oneshot::channel();
-        let state = Arc::new(AtomicU8::new(WAITING));
-        let pending = Pending {
-            weight: weight(&command),
-            command,
+        let (answer, answered) = oneshot::channel();
+        let caller = Caller {
+            answer: Some(answer),
+            asked,
+            deadline,
             stale_at: renewal.map(|lease| asked + renewal_age_max(lease)),
             rides_until,
-            asked,
-            state: state.clone(),
-            caller,
+            weight: weight(&command),
         };
-        lane.waiting.lock().push_back(pending);
-        lane.filled.notify_one();
+        lane.push(Pending { command, caller }, self.waiting_max)
+            .map_err(ExecuteError::NotExecuted)?;
+        // After the push: an alarm that rings in between finds the command.
+        self.alarm.ring_by(deadline);
+        answered.await.unwrap_or_else(|_| Err(ExecuteError::OutcomeUnknown(shutting_down())))
+    }
 
-        tokio::select! {
-            biased;
-            answer = &mut answer => answer.unwrap_or_else(|_| {
-                // The lane went away with the command: only its state tells how far it was.
-                Err(match state.load(Ordering::Acquire) {
-                    SENT => ExecuteError::OutcomeUnknown(shutting_down()),
-                    _ => ExecuteError::NotExecuted(shutting_down()),
-                })
-            }),
-            () = self.clock.sleep_until(deadline) => {
-                let back = state.compare_exchange(
-                    WAITING, TAKEN_BACK, Ordering::AcqRel, Ordering::Acquire,
-                );
-                let waited = self.clock.now() - asked;
-                let why = unavailable_reason().unwrap_or(Unavailable::Timeout { waited });
-                match back {
-                    Ok(_) => Err(ExecuteError::NotExecuted(why)),
-                    // It may have landed this very moment.
-                    Err(_) => answer
-                        .try_recv()
-                        .unwrap_or(Err(ExecuteError::OutcomeUnknown(why))),
-                }
+    /// Tells callers whose deadline has passed, until the node stops; then all that are left.
+    pub(crate) fn run_deadlines<T: ProposalTransport>(
+        self: &Arc<Self>,
+        carrier: T,
+    ) -> impl Future<Output = ()> + use<T> {
+        // Made here, so that callers are also told if the task is dropped before its first poll.
+        let closing = CloseOnDrop(self.clone());
+        async move {
+            let queue = &closing.0;
+            queue.stop.run_until_cancelled(queue.expire(&carrier)).await;
+        }
+    }
+
+    async fn expire(&self, carrier: &dyn ProposalTransport) {
+        loop {
+            self.alarm.rung(&*self.clock).await;
+            let (now, why) = (self.clock.now(), carrier.unavailable_reason());
+            for lane in &self.lanes {
+                self.alarm.ring_by(lane.expire(now, why.as_ref()));
             }
+            // Each round looks at all that wait, and without a leader there is a deadline every moment.
+            tokio::time::sleep(PAUSE_MIN).await;
         }
     }
 
@@ -219,7 +209,7 @@ impl Proposals {
     pub(crate) fn waiting(&self) -> usize {
         // The first stands for all that go by their key.
         let counted = [0, usize::from(LEASE_LANE)];
-        counted.map(|lane| self.lanes[lane].count.load(Ordering::Relaxed)).iter().sum()
+        counted.map(|lane| self.lanes[lane].shared_len()).iter().sum()
     }
 
     /// An entry was applied on this node.
@@ -234,8 +224,7 @@ impl Proposals {
     /// The state was replaced: what was in flight may be in it.
     pub(crate) fn installed(&self, machine: &Machine) {
         for (number, lane) in Self::lane_numbers().zip(&self.lanes) {
-            let serial = lane.flight.lock().as_ref().map(|flight| flight.serial);
-            if let Some(serial) = serial
+            if let Some(serial) = lane.in_flight()
                 && let Some(reply) = machine.remembered(self.client, number, serial)
             {
                 lane.land(serial, reply);
@@ -249,7 +238,7 @@ impl Proposals {
         let mut serial = 0;
         loop {
             // Nothing to gather at the first command after a rest: it goes out at once.
-            let follows = serial > 0 && !lane.waiting.lock().is_empty();
+            let follows = serial > 0 && lane.len() > 0;
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => break,
@@ -258,17 +247,13 @@ impl Proposals {
             if follows {
                 gather(lane).await;
             }
-            let batch = self.take(lane);
-            if batch.is_empty() {
-                continue;
-            }
+            let Some(batch) = lane.take(serial, self.clock.now()) else { continue };
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => break,
                 next = self.fly(lane, number, serial, batch, carrier) => serial = next,
             }
         }
-        self.close(lane);
     }
 
     /// Lane numbers.
@@ -299,48 +284,9 @@ impl Proposals {
             if carrier.unavailable_reason().is_none() {
                 return;
             }
-            // Meanwhile callers give up; what they took back must not fill the queue.
-            self.sweep(lane);
             // Whichever is first.
             let _ = tokio::time::timeout(PAUSE_MIN, led).await;
         }
-    }
-
-    /// Removes what was taken back.
-    fn sweep(&self, lane: &Lane) {
-        let mut waiting = lane.waiting.lock();
-        let before = waiting.len();
-        waiting.retain(|pending| pending.state.load(Ordering::Acquire) == WAITING);
-        lane.count.fetch_sub(before - waiting.len(), Ordering::Relaxed);
-    }
-
-    /// Takes the next batch out of the queue.
-    fn take(&self, lane: &Lane) -> Vec<Pending> {
-        let now = self.clock.now();
-        let mut batch = Vec::new();
-        let mut bytes = 0;
-        let mut waiting = lane.waiting.lock();
-        while let Some(next) = waiting.front() {
-            let full = batch.len() >= BATCH_COMMANDS_MAX || bytes + next.weight > BATCH_BYTES_MAX;
-            if full && !batch.is_empty() {
-                break;
-            }
-            let Some(next) = waiting.pop_front() else { break };
-            lane.count.fetch_sub(1, Ordering::Relaxed);
-            if !next.claim() {
-                continue;
-            }
-            if next.stale_at.is_some_and(|stale_at| now > stale_at) {
-                let waited = now - next.asked;
-                let why = ExecuteError::NotExecuted(Unavailable::Timeout { waited });
-                // Whoever asked may be gone.
-                let _ = next.caller.send(Err(why));
-                continue;
-            }
-            bytes += next.weight;
-            batch.push(next);
-        }
-        batch
     }
 
     /// Sends a batch until it has landed. Returns the lane's next serial.
@@ -349,33 +295,14 @@ impl Proposals {
         lane: &Lane,
         number: u16,
         serial: u64,
-        pending: Vec<Pending>,
+        taken: Taken,
         carrier: &dyn ProposalTransport,
     ) -> u64 {
-        let mut commands = Vec::with_capacity(pending.len());
-        let mut callers = Vec::with_capacity(pending.len());
-        let mut extras = Vec::with_capacity(pending.len());
-        for one in pending {
-            commands.push(one.command);
-            callers.push(Caller {
-                answer: one.caller,
-                state: one.state,
-                renews_within: one.stale_at.map(|stale_at| stale_at - one.asked),
-            });
-            extras.push(Extra {
-                weight: one.weight,
-                stale_at: one.stale_at,
-                rides_until: one.rides_until,
-                asked: one.asked,
-            });
-        }
+        let Taken { commands, renewals, renewed } = taken;
         let stamp_ms = carrier.stamp_ms();
         let mut batch = Batch { client: self.client, lane: number, serial, stamp_ms, commands };
         let mut proposal = Proposal::seal(&batch);
         timeline::pass(Stage::Batched, None);
-        *lane.flight.lock() = Some(Flight { serial, callers, gap: None });
-        let renewals = extras.iter().filter(|extra| extra.stale_at.is_some());
-        let renewed = renewals.map(|extra| extra.asked).min();
 
         let mut in_doubt = false;
         // It is in the log for good, and only has to be applied here.
@@ -397,8 +324,9 @@ impl Proposals {
             let wait = match sent {
                 Sent::Committed => LAND_WITHIN,
                 Sent::NotTaken if !in_doubt => {
-                    let Some(flight) = lane.flight.lock().take() else { return batch.serial + 1 };
-                    self.put_back(lane, batch.commands, flight, extras);
+                    if !lane.put_back(batch.commands) {
+                        return batch.serial + 1;
+                    }
                     // Whichever is first.
                     let _ = tokio::time::timeout(PAUSE_MIN, led).await;
                     return batch.serial;
@@ -420,7 +348,7 @@ impl Proposals {
                 () = tokio::time::sleep(wait) => {}
             }
             pause = (pause * 2).min(PAUSE_MAX);
-            if !committed && retire(&mut batch.commands, &extras, self.clock.now()) {
+            if !committed && retire(&mut batch.commands, &renewals, self.clock.now()) {
                 proposal = Proposal::seal(&batch);
             }
             if let Some(next) = lane.gap() {
@@ -438,46 +366,22 @@ impl Proposals {
             }
         }
     }
+}
 
-    /// Puts the commands of a batch that no leader took back to where they were.
-    fn put_back(&self, lane: &Lane, commands: Vec<Command>, flight: Flight, extras: Vec<Extra>) {
-        let mut waiting = lane.waiting.lock();
-        lane.count.fetch_add(commands.len(), Ordering::Relaxed);
-        let all = commands.into_iter().zip(flight.callers).zip(extras);
-        for ((command, Caller { answer: caller, state, .. }), extra) in all.rev() {
-            state.store(WAITING, Ordering::Release);
-            let Extra { weight, stale_at, rides_until, asked } = extra;
-            waiting.push_front(Pending {
-                command,
-                weight,
-                stale_at,
-                rides_until,
-                asked,
-                state,
-                caller,
-            });
-        }
-        lane.filled.notify_one();
-    }
+/// Nobody else ends a caller's wait.
+struct CloseOnDrop(Arc<Proposals>);
 
-    /// Drops what is left: each caller is told by its command's state.
-    fn close(&self, lane: &Lane) {
-        let mut waiting = lane.waiting.lock();
-        lane.count.fetch_sub(waiting.len(), Ordering::Relaxed);
-        waiting.clear();
-        drop(waiting);
-        *lane.flight.lock() = None;
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        self.0.lanes.iter().for_each(Lane::close);
     }
 }
 
 /// Makes nothing of the renewals of a batch that have become too old; whether there were any.
-fn retire(commands: &mut [Command], extras: &[Extra], now: BootInstant) -> bool {
+fn retire(commands: &mut [Command], renewals: &[(usize, BootInstant)], now: BootInstant) -> bool {
     let mut any = false;
-    for (command, extra) in commands.iter_mut().zip(extras) {
-        if *command != Command::Noop && extra.stale_at.is_some_and(|stale_at| now > stale_at) {
-            *command = Command::Noop;
-            any = true;
-        }
+    for (place, _) in renewals.iter().filter(|(_, stale_at)| now > *stale_at) {
+        any |= std::mem::replace(&mut commands[*place], Command::Noop) != Command::Noop;
     }
     any
 }
@@ -487,10 +391,10 @@ fn retire(commands: &mut [Command], extras: &[Extra], now: BootInstant) -> bool 
 /// under load half of all commands would always miss the batch: twice the entries, each with its
 /// syncs and messages.
 async fn gather(lane: &Lane) {
-    let mut before = lane.waiting.lock().len();
+    let mut before = lane.len();
     for _ in 0..GATHER_TURNS_MAX {
         tokio::task::yield_now().await;
-        let now = lane.waiting.lock().len();
+        let now = lane.len();
         if now <= before || now >= BATCH_COMMANDS_MAX {
             return;
         }

@@ -1,7 +1,7 @@
 //! The queue on a clock that moves when told, before a leader that answers by a script.
 
 use std::collections::VecDeque;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -93,7 +93,9 @@ impl Bench {
         let stop = CancellationToken::new();
         let shared: Arc<dyn Clock> = Arc::new(clock.clone());
         let proposals = Arc::new(Proposals::new(CLIENT, waiting_max, shared, stop.clone()));
-        Self { clock, leader: Arc::default(), proposals, stop }
+        let leader = Arc::<Leader>::default();
+        tokio::spawn(proposals.run_deadlines(Way(leader.clone(), proposals.clone())));
+        Self { clock, leader, proposals, stop }
     }
 
     /// Starts the lanes; until then everything waits.
@@ -113,18 +115,14 @@ impl Bench {
             _ => None,
         };
         let (proposals, deadline) = (self.proposals.clone(), self.clock.now() + within);
-        let leader = self.leader.clone();
-        tokio::spawn(async move {
-            let way = Way(leader, proposals.clone());
-            proposals.execute(command, lease, deadline, || way.unavailable_reason()).await
-        })
+        tokio::spawn(async move { proposals.execute(command, lease, deadline).await })
     }
 
     /// Asks for something that may ride for so long.
     fn ask_by(&self, command: Command, rides: Duration) -> JoinHandle<ProposalResult> {
         let proposals = self.proposals.clone();
         let (latest, deadline) = (self.clock.now() + rides, self.clock.now() + LONG);
-        tokio::spawn(async move { proposals.execute_by(command, latest, deadline, || None).await })
+        tokio::spawn(async move { proposals.execute_by(command, latest, deadline).await })
     }
 
     async fn waits(&self, count: usize) {
@@ -357,6 +355,55 @@ async fn a_command_taken_back_by_its_deadline_is_never_sent() {
     assert_eq!(second.await.unwrap(), Ok(Reply::Done));
     assert_eq!(bench.taken(), [[expire(2)]]);
     assert_eq!(bench.proposals.waiting(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_caller_is_told_at_its_own_deadline_in_whatever_order_they_asked() {
+    let bench = Bench::new(16);
+    let mut asked = Vec::new();
+    for within in [300, 100, 200] {
+        asked.push((within, bench.ask(expire(within), ms(within))));
+        bench.waits(asked.len()).await;
+    }
+    asked.sort_by_key(|(within, _)| *within);
+    for (left, (within, caller)) in (0..3).rev().zip(asked) {
+        bench.clock.advance(ms(100));
+        assert_eq!(
+            not_executed(caller.await.unwrap()),
+            Unavailable::Timeout { waited: ms(within) }
+        );
+        assert_eq!(bench.proposals.waiting(), left);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deadline_takes_a_command_back_only_if_its_caller_still_waits() {
+    let bench = Bench::new(16);
+    let gone = bench.ask(expire(1), ms(100));
+    bench.waits(1).await;
+    gone.abort();
+    assert!(gone.await.is_err());
+    bench.clock.advance(ms(100));
+    run_until_idle().await;
+    // The alarm pauses now, so the lane meets this one first.
+    let late = bench.ask(expire(2), Duration::ZERO);
+    bench.run();
+    not_executed(late.await.unwrap());
+    until_time(|| !bench.taken().is_empty()).await;
+    assert_eq!(bench.taken(), [[expire(1)]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nobody_waits_on_once_nothing_keeps_the_deadlines() {
+    let clock = ManualClock::new();
+    let deadline = clock.now() + LONG;
+    let queue = Arc::new(Proposals::new(CLIENT, 16, Arc::new(clock), CancellationToken::new()));
+    let keeping = queue.run_deadlines(Way(Arc::default(), queue.clone()));
+    let (waited, ()) = tokio::join!(biased; queue.execute(expire(1), None, deadline), async {
+        drop(keeping)
+    });
+    not_executed(waited);
+    not_executed(queue.execute(expire(2), None, deadline).await);
 }
 
 /// A node that applies slowly would else fill the log with what is in it.
