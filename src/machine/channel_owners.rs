@@ -180,7 +180,7 @@ impl Machine {
             // Whoever had it may have been at a send.
             let adopter = owner.and_then(|owner| Some((owner, self.tables.sessions.get(&owner)?)));
             if let Some((session, record)) = adopter {
-                let (prefix, chat) = (record.prefix.clone(), chat.chat.clone());
+                let (prefix, chat) = (record.prefix.clone(), chat.chat.to_string());
                 effects.push(Effect::OutboxAdopted { session, prefix, chat });
             }
             self.set_outbox_owner(&chat, owner, effects);

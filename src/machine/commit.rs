@@ -259,13 +259,13 @@ impl<'a> Draft<'a> {
     }
 
     fn expect(&self, row: &RowKey, expect: Expect) -> Result<(), Rejection> {
-        let found = self.revision_of(row);
-        let met = match expect {
-            Expect::Any => true,
-            Expect::Absent => found.is_none(),
-            Expect::Revision(revision) => found == Some(revision),
+        let expected = match expect {
+            Expect::Any => return Ok(()),
+            Expect::Absent => None,
+            Expect::Revision(revision) => Some(revision),
         };
-        if met { Ok(()) } else { Err(Rejection::Superseded(found)) }
+        let found = self.revision_of(row);
+        if found == expected { Ok(()) } else { Err(Rejection::Superseded(found)) }
     }
 
     fn put(
@@ -370,11 +370,15 @@ impl<'a> Draft<'a> {
         [chat, &send.id, &send.in_reply_to].into_iter().try_for_each(check_key)?;
         check_value(&send.body)?;
         self.prefix(prefix)?;
+        let unsent_max = u64::from(self.machine.tables.meta.limits.outbox_unsent_max);
+        if self.machine.tables.entries.len() + self.op_count <= unsent_max {
+            // All outboxes together would fit into this one.
+            return Ok(());
+        }
         let known = self.machine.prefix_id(prefix);
-        let name = known.map(|prefix| ChatName { prefix, chat: chat.to_owned() });
+        let name = known.map(|prefix| ChatName { prefix, chat: chat.into() });
         let outbox = name.as_ref().and_then(|name| self.machine.tables.outboxes.get(name));
         let before = outbox.map_or(0, |outbox| outbox.last - outbox.sent);
-        let unsent_max = u64::from(self.machine.tables.meta.limits.outbox_unsent_max);
         if before + self.op_count <= unsent_max {
             // There is room even if every operation adds an entry here.
             return Ok(());

@@ -5,12 +5,13 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 
 use super::command::{RowKey, Table};
 use super::digest::{self, Digest};
-use super::encoding::{ShortBytes, decode, decode_borrowed, encode, encode_onto};
+use super::encoding::{ShortBytes, decode, decode_borrowed, encode_onto};
 use super::paged::{Facts, PackedKey, unpack};
 use super::records::{LoadError, OutboxEntry, Row};
 use crate::types::{Incarnation, Prefix, Revision};
@@ -47,7 +48,7 @@ pub(crate) struct SeenMessage {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct ChatName {
     pub(crate) prefix: PrefixId,
-    pub(crate) chat: String,
+    pub(crate) chat: CompactString,
 }
 
 /// Names one entry of it.
@@ -154,10 +155,44 @@ pub(crate) struct EntryFacts {
     pub(crate) unsent: bool,
 }
 
+/// An [`OutboxEntry`] that borrows its texts. The two are encoded alike.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct EntryRef<'a> {
+    pub(crate) number: u64,
+    pub(crate) id: &'a str,
+    pub(crate) in_reply_to: &'a str,
+    #[serde(with = "serde_bytes")]
+    pub(crate) body: &'a [u8],
+    pub(crate) fence: u64,
+    pub(crate) turn_seq: u64,
+    pub(crate) unsent: bool,
+    pub(crate) keep: u32,
+}
+
+impl<'a> From<&'a OutboxEntry> for EntryRef<'a> {
+    fn from(entry: &'a OutboxEntry) -> Self {
+        let OutboxEntry {
+            number,
+            ref id,
+            ref in_reply_to,
+            ref body,
+            fence,
+            turn_seq,
+            unsent,
+            keep,
+        } = *entry;
+        Self { number, id, in_reply_to, body, fence, turn_seq, unsent, keep }
+    }
+}
+
 impl EntryFacts {
     /// Facts and body of an entry whose id has this digest.
-    pub(crate) fn of(id: Digest, entry: OutboxEntry) -> (Self, Vec<u8>) {
-        (Self { id, unsent: entry.unsent }, encode(&OutboxEntry { unsent: false, ..entry }))
+    pub(crate) fn of(id: Digest, entry: EntryRef<'_>) -> (Self, Vec<u8>) {
+        const NUMBERS_BYTES_MAX: usize = 48;
+        let texts = entry.id.len() + entry.in_reply_to.len() + entry.body.len();
+        let mut body = Vec::with_capacity(texts + NUMBERS_BYTES_MAX);
+        encode_onto(&EntryRef { unsent: false, ..entry }, &mut body);
+        (Self { id, unsent: entry.unsent }, body)
     }
 
     pub(crate) fn into_entry(self, body: &[u8]) -> OutboxEntry {
@@ -169,11 +204,9 @@ impl Facts for EntryFacts {
     type Key = EntryKey;
 
     fn split<'a>(key: &EntryKey, value: &'a [u8]) -> Result<(Self, Cow<'a, [u8]>), LoadError> {
-        // The fields of an `OutboxEntry`.
-        type Fields<'a> = (u64, &'a str, &'a str, &'a [u8], u64, u64, bool, u32);
-        let (_, id, .., unsent, _): Fields<'_> = decode_borrowed(value)?;
-        let id = send_digest(&key.chat, id);
-        let body = if unsent { Self::of(id, decode(value)?).1.into() } else { value.into() };
+        let entry: EntryRef<'_> = decode_borrowed(value)?;
+        let (id, unsent) = (send_digest(&key.chat, entry.id), entry.unsent);
+        let body = if unsent { Self::of(id, entry).1.into() } else { value.into() };
         Ok((Self { id, unsent }, body))
     }
 
@@ -269,7 +302,7 @@ impl PackedKey for ChatName {
 
     fn unpack(packed: &[u8]) -> Self {
         let (prefix, chat, _) = unpack_chat(packed);
-        Self { prefix, chat: text_of(&chat) }
+        Self { prefix, chat: text_of(&chat).into() }
     }
 
     fn encode_packed(packed: &[u8], onto: &mut Vec<u8>) {
@@ -298,7 +331,7 @@ impl PackedKey for EntryKey {
     fn unpack(packed: &[u8]) -> Self {
         let (prefix, chat, number) = unpack_chat(packed);
         Self {
-            chat: ChatName { prefix, chat: text_of(&chat) }.into(),
+            chat: ChatName { prefix, chat: text_of(&chat).into() }.into(),
             number: unpack_number(number),
         }
     }
@@ -315,13 +348,14 @@ mod tests {
     use proptest::sample::select;
 
     use super::*;
+    use crate::machine::encoding::encode;
 
     const TEXT: &str = "[\u{0}\u{1}a\u{10ffff}]{0,3}";
 
     fn entry_key() -> impl Strategy<Value = EntryKey> {
         let parts = (select(&[1, 256][..]), TEXT, select(&[0, 1, 255, 256, u64::MAX][..]));
         parts.prop_map(|(prefix, chat, number)| EntryKey {
-            chat: ChatName { prefix: PrefixId(prefix), chat }.into(),
+            chat: ChatName { prefix: PrefixId(prefix), chat: chat.into() }.into(),
             number,
         })
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::arrivals::Arrivals;
 use super::command::{IdempotencyKey, QueueKey, QueueKind, SessionKind};
-use super::digest::Digest;
+use super::digest_set::DigestSet;
 use super::facts::{ChatName, Outbox, PrefixId, keys_row};
 use super::idle::IdleQueues;
 use super::paged::PackedKey;
@@ -69,7 +69,7 @@ pub(crate) struct Index {
     /// Message ids, oldest first.
     pub(crate) seen: Arrivals,
     /// Ids of the entries that long outboxes know.
-    pub(crate) send_ids: BTreeSet<Digest>,
+    pub(crate) send_ids: DigestSet,
     /// Tasks by when they are due.
     pub(crate) due: BTreeSet<(PrefixId, u64, TaskKey)>,
     /// Idempotency keys by when they end.
@@ -206,7 +206,6 @@ impl Index {
     }
 
     fn build_outboxes(&mut self, tables: &Tables) -> Result<(), LoadError> {
-        let mut send_ids = Vec::new();
         let is_indexed = |outbox: &Outbox| {
             outbox.owner.is_some() || outbox.sent < outbox.last || outbox.ids() > SEARCHED_IDS_MAX
         };
@@ -221,11 +220,9 @@ impl Index {
                 None => {}
             }
             if outbox.ids() > SEARCHED_IDS_MAX {
-                send_ids.extend(tables.known_ids(&chat, &outbox));
+                self.send_ids.extend(tables.known_ids(&chat, &outbox));
             }
         }
-        // All at once: that is faster, and the tree's nodes are full.
-        self.send_ids = send_ids.into_iter().collect();
         Ok(())
     }
 }

@@ -21,7 +21,7 @@
 //! | `interruptions` | messages that were being handled when a process ended |
 //! | `rekey` | a chat's key that changes |
 //! | `views` | the reading side |
-//! | `table`, `shard`, `tables`, `index` | how the state is kept |
+//! | `table`, `shard`, `tables`, `index`, `digest_set` | how the state is kept |
 //! | `prefetch` | what a batch is going to look up, brought into the cache before |
 //! | `paged`, `facts` | tables whose bodies leave memory, and what stays of their records |
 //! | `stored`, `encoding`, `digest` | how it is written down |
@@ -35,6 +35,7 @@ pub(crate) mod command;
 pub(crate) mod commit;
 pub(crate) mod dedupe;
 pub(crate) mod digest;
+pub(crate) mod digest_set;
 pub(crate) mod encoding;
 pub(crate) mod facts;
 pub(crate) mod idle;

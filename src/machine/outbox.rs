@@ -14,7 +14,7 @@ use super::command::{Outgoing, SessionKind};
 use super::commit::Acting;
 use super::digest::Digest;
 use super::encoding::ShortBytes;
-use super::facts::{ChatName, EntryFacts, Outbox, PrefixId, pack_entry, send_digest};
+use super::facts::{ChatName, EntryFacts, EntryRef, Outbox, PrefixId, pack_entry, send_digest};
 use super::index::SEARCHED_IDS_MAX;
 use super::paged::{Fetch, PackedKey, unpack};
 use super::records::OutboxEntry;
@@ -72,12 +72,12 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) {
         let prefix_id = self.prefix_id(prefix).expect("the caller interned it");
-        let name = Arc::new(ChatName { prefix: prefix_id, chat: chat.to_owned() });
-        let entry = OutboxEntry {
+        let name = Arc::new(ChatName { prefix: prefix_id, chat: chat.into() });
+        let entry = EntryRef {
             number: 0,
-            id: send.id.clone(),
-            in_reply_to: send.in_reply_to.clone(),
-            body: send.body.clone(),
+            id: &send.id,
+            in_reply_to: &send.in_reply_to,
+            body: &send.body,
             fence: acting.fence,
             turn_seq: send.turn_seq,
             unsent: send.deliver,
@@ -93,11 +93,11 @@ impl Machine {
         &mut self,
         name: &Arc<ChatName>,
         prefix: &Prefix,
-        entry: OutboxEntry,
+        entry: EntryRef<'_>,
         sender: Option<Incarnation>,
         effects: &mut Vec<Effect>,
     ) {
-        let OutboxEntry { unsent: deliver, keep, .. } = entry;
+        let EntryRef { unsent: deliver, keep, .. } = entry;
         self.reap_outbox(name, effects);
         let (id, found) = (send_digest(name, &entry.id), self.tables.outboxes.get(name));
         if found.is_some_and(|outbox| self.knows_id(name, &outbox, &id)) {
@@ -117,19 +117,19 @@ impl Machine {
         if was_idle && !deliver {
             outbox.sent = number;
         }
-        let (facts, body) = EntryFacts::of(id, OutboxEntry { number, ..entry });
+        let (facts, body) = EntryFacts::of(id, EntryRef { number, ..entry });
         self.tables.entries.set_with_body(&name.entry(number), &facts, &body);
         let owner = outbox.owner;
         outbox.owner = owner.or(sender.filter(|_| deliver));
         self.trim_and_store(name, outbox);
-        effects.push(Effect::Replied { prefix: prefix.clone(), chat: name.chat.clone() });
+        effects.push(Effect::Replied { prefix: prefix.clone(), chat: name.chat.to_string() });
         match (deliver, owner) {
             (true, None) => {
                 self.index.orphan_outboxes.remove(name);
                 self.tell_outbox_owner(name, sender, effects);
             }
             (true, Some(session)) => {
-                let (prefix, chat) = (prefix.clone(), name.chat.clone());
+                let (prefix, chat) = (prefix.clone(), name.chat.to_string());
                 effects.push(Effect::OutboxReady { session, prefix, chat });
             }
             (false, _) => {}
@@ -191,7 +191,7 @@ impl Machine {
     fn outbox_ready(&self, chat: &ChatName, session: Incarnation, effects: &mut Vec<Effect>) {
         let prefix = self.tables.sessions.get(&session).map(|session| session.prefix.clone());
         let prefix = prefix.expect("outboxes belong to live sessions of their prefix");
-        effects.push(Effect::OutboxReady { session, prefix, chat: chat.chat.clone() });
+        effects.push(Effect::OutboxReady { session, prefix, chat: chat.chat.to_string() });
     }
 
     pub(crate) fn mark_sent(
@@ -203,7 +203,7 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) -> Reply {
         let Some(prefix_id) = self.acting(session, prefix) else { return Reply::SessionExpired };
-        let chat = Arc::new(ChatName { prefix: prefix_id, chat: chat.to_owned() });
+        let chat = Arc::new(ChatName { prefix: prefix_id, chat: chat.into() });
         self.reap_outbox(&chat, effects);
         let Some(mut outbox) = self.tables.outboxes.get(&chat) else { return Reply::NotYours };
         if outbox.owner != Some(session) {
@@ -259,7 +259,7 @@ impl Machine {
 
     /// The session that is to send what a chat's outbox holds.
     pub fn outbox_owner(&self, prefix: &Prefix, chat: &str) -> Option<Incarnation> {
-        let name = ChatName { prefix: self.prefix_id(prefix)?, chat: chat.to_owned() };
+        let name = ChatName { prefix: self.prefix_id(prefix)?, chat: chat.into() };
         self.tables.outboxes.get(&name)?.owner.filter(|owner| !self.left_something(*owner))
     }
 
@@ -283,7 +283,7 @@ impl Machine {
         limit: usize,
     ) -> Fetch<Vec<OutboxEntry>> {
         let Some(prefix) = self.prefix_id(prefix) else { return Fetch::Ready(Vec::new()) };
-        self.fetch_entries(&Arc::new(ChatName { prefix, chat: chat.to_owned() }), after, limit)
+        self.fetch_entries(&Arc::new(ChatName { prefix, chat: chat.into() }), after, limit)
     }
 
     pub(crate) fn fetch_entries(

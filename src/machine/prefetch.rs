@@ -5,7 +5,7 @@
 
 use super::command::{Admit, Authority, Command, Op, QueueKind};
 use super::dedupe::digest_with_chat;
-use super::facts::pack_chat;
+use super::facts::{pack_chat, pack_entry};
 use super::paged::PackedKey;
 use super::state::Machine;
 use crate::types::Prefix;
@@ -33,24 +33,29 @@ impl Machine {
             Op::Put { row, .. } | Op::Delete { row, .. } => Some(row.pack()),
             _ => None,
         }));
-        let outboxes = || {
-            let replied = ops().filter_map(|op| match op {
+        let packed =
+            |(prefix, chat): (&Prefix, &String)| Some(pack_chat(self.prefix_id(prefix)?, chat));
+        let replied = || {
+            let chats = ops().filter_map(|op| match op {
                 Op::Send { prefix, chat, .. } => Some((prefix, chat)),
                 _ => None,
             });
-            let sent = commands.iter().filter_map(|command| match command {
+            chats.filter_map(packed)
+        };
+        let sent = || {
+            let chats = commands.iter().filter_map(|command| match command {
                 Command::MarkSent { prefix, chat, .. } => Some((prefix, chat)),
                 _ => None,
             });
-            let chats = replied.chain(sent);
-            chats.filter_map(|(prefix, chat)| Some(pack_chat(self.prefix_id(prefix)?, chat)))
+            chats.filter_map(packed)
         };
         // A chat's key lies right before those of its entries.
-        for tree in
-            [&self.tables.outboxes.tree, &self.tables.entries.tree, &self.tables.sent_ids.tree]
-        {
-            tree.prefetch(&mut outboxes());
+        for tree in [&self.tables.outboxes.tree, &self.tables.entries.tree] {
+            tree.prefetch(&mut replied().chain(sent()));
         }
+        // A reply's id is looked for from the chat's first on, and once it is sent it is put behind the last.
+        let behind_last = sent().map(|chat| pack_entry(chat, u64::MAX));
+        self.tables.sent_ids.tree.prefetch(&mut replied().chain(behind_last));
         let messages = commands.iter().flat_map(messages_of);
         let mut ids = messages
             .map(|(prefix, message)| digest_with_chat(prefix, message, &message.chat).pack());

@@ -156,7 +156,7 @@ impl Machine {
     }
 
     fn outboxes_to_move(&self, prefix: PrefixId, way: &Move<'_>) -> Vec<(Arc<ChatName>, String)> {
-        let first = ChatName { prefix, chat: way.from.to_owned() };
+        let first = ChatName { prefix, chat: way.from.into() };
         let chats = self.tables.outboxes.range(&first).map(|(chat, ..)| chat);
         let chats =
             chats.take_while(|chat| chat.prefix == prefix && chat.chat.starts_with(way.from));
@@ -251,7 +251,7 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) {
         let (entries, owner) = self.take_outbox(from);
-        let to = Arc::new(ChatName { prefix: from.prefix, chat: name });
+        let to = Arc::new(ChatName { prefix: from.prefix, chat: name.into() });
         let unsent = |entry: &OutboxEntry| entry.unsent;
         let waits = self.tables.outboxes.get(&to).is_some_and(|outbox| outbox.sent < outbox.last);
         let is_owned =
@@ -262,12 +262,12 @@ impl Machine {
             && let Some(session) = owner
         {
             // The first may be under way already, in the old chat.
-            let chat = to.chat.clone();
+            let chat = to.chat.to_string();
             effects.push(Effect::OutboxAdopted { session, prefix: prefix.clone(), chat });
         }
         let sender = owner.or_else(|| self.pick_replica(to.prefix, &to.chat));
-        for entry in entries {
-            self.append(&to, prefix, entry, sender, effects);
+        for entry in &entries {
+            self.append(&to, prefix, entry.into(), sender, effects);
         }
     }
 

@@ -234,7 +234,7 @@ impl Machine {
         if let Some((session, record)) =
             adopter.and_then(|owner| Some((owner, self.tables.sessions.get(&owner)?)))
         {
-            let (prefix, chat) = (record.prefix.clone(), chat.chat.clone());
+            let (prefix, chat) = (record.prefix.clone(), chat.chat.to_string());
             effects.push(Effect::OutboxAdopted { session, prefix, chat });
         }
         self.set_outbox_owner(chat, owner, effects);

@@ -164,7 +164,7 @@ impl Machine {
     pub fn outboxes_of(&self, session: Incarnation) -> Vec<(Prefix, String)> {
         let Some(record) = self.tables.sessions.get(&session) else { return Vec::new() };
         let chats = self.index.holdings.get(&session).into_iter().flat_map(|held| &held.outboxes);
-        chats.map(|chat| (record.prefix.clone(), chat.chat.clone())).collect()
+        chats.map(|chat| (record.prefix.clone(), chat.chat.to_string())).collect()
     }
 
     /// For how long back a message id is surely recognised, ms (guarantee G1): the configured window, or

@@ -77,6 +77,18 @@ impl<'a> Cell<'a> {
     }
 }
 
+/// Passes short cells that share more than so many bytes with the key before them.
+#[inline(always)]
+pub(super) fn skip_sharing_more(cells: &[u8], mut at: usize, than: usize) -> usize {
+    while let Some(&[shared, suffix_len, value_len]) = cells.get(at..at + 3)
+        && shared | suffix_len | value_len < 0x80
+        && usize::from(shared) > than
+    {
+        at += 3 + usize::from(suffix_len) + usize::from(value_len);
+    }
+    at
+}
+
 /// The bytes of a cell.
 pub(super) fn encode(shared: usize, suffix: &[u8], facts: &[u8], body: BodyRef) -> ShortBytes {
     let place = match body {

@@ -65,8 +65,10 @@ impl Page {
         let (cells, mut at, mut shared) = (&self.cells[..], 0, 0);
         // A cell says where the next begins, so a cold page would arrive line by line. These loads overlap.
         std::hint::black_box(self.touch());
-        while let Some(cell) = Cell::read(cells, at) {
+        loop {
             // One that shares more with the key before is below `key` for the same reason as that one.
+            at = cell::skip_sharing_more(cells, at, shared);
+            let Some(cell) = Cell::read(cells, at) else { break };
             if cell.shared <= shared {
                 let rest = &key[cell.shared..];
                 let same = common_len(cell.suffix, rest);
@@ -150,10 +152,15 @@ impl Page {
         old_facts
     }
 
-    /// Returns the facts it had.
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<ShortBytes> {
+    /// Where the cell of a record begins, here and in a copy of this page.
+    pub(super) fn position_of(&self, key: &[u8]) -> Option<usize> {
         let Position { at, found, .. } = self.seek(key);
-        let gone = found?;
+        found.map(|_| at)
+    }
+
+    /// Takes out the record with this key, which is at this position. Returns the facts it had.
+    pub(super) fn remove(&mut self, key: &[u8], at: usize) -> ShortBytes {
+        let gone = Cell::read(&self.cells, at).expect("the caller found it there");
         let (facts, body) = gone.value();
         let (facts, mut end, mut new) =
             (ShortBytes::from_slice(facts), gone.end, ShortBytes::new());
@@ -168,7 +175,7 @@ impl Page {
         self.free(body);
         self.splice(at..end, &new);
         self.len -= 1;
-        Some(facts)
+        facts
     }
 
     fn splice(&mut self, range: Range<usize>, new: &[u8]) {
@@ -219,6 +226,9 @@ impl Page {
 
     /// Keeps the lower half. Returns the upper one with its first key.
     pub(super) fn split(&mut self) -> (LowerBound, Self) {
+        if self.body_bytes == 0 {
+            return self.split_cells();
+        }
         let (mut lower, mut upper) = (Builder::like(self), Builder::like(self));
         let (mut cursor, mut low) = (self.cursor(&[]), None);
         while let Some((facts, body)) = cursor.advance() {
@@ -231,6 +241,19 @@ impl Page {
         }
         *self = lower.finish();
         (low.expect("a page that is split has two records"), upper.finish())
+    }
+
+    /// Without bodies no cell names a place, so only the first of the upper half changes: it gets its whole key.
+    fn split_cells(&mut self) -> (LowerBound, Self) {
+        let (mut cursor, half) = (self.cursor(&[]), self.len / 2);
+        (0..half).for_each(|_| _ = cursor.advance());
+        let lower = self.cells[..cursor.at].to_vec();
+        let (facts, body) = cursor.advance().expect("a page that is split has two records");
+        let upper = [&cell::encode(0, &cursor.key, facts, body), &self.cells[cursor.at..]].concat();
+        let page = |cells, len| Self { cells: Cells::Own(cells), len, ..Self::default() };
+        let upper = (cursor.key[..].into(), page(upper, self.len - half));
+        *self = page(lower, half);
+        upper
     }
 
     /// Where it is on disk, if it has not changed since.

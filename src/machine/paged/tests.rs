@@ -92,7 +92,10 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = (Vec<u8>, Step)> {
-    let body = proptest::option::weighted(0.8, prop_oneof![20 => 0..200_usize, 1 => Just(20_000)]);
+    let body = proptest::option::weighted(
+        0.8,
+        prop_oneof![20 => 0..200_usize, 10 => Just(0), 1 => Just(20_000)],
+    );
     let step = prop_oneof![
         40 => (vec(any::<u8>(), 0..3), body).prop_map(|(facts, body)| Step::Put(facts, body)),
         10 => Just(Step::Remove),

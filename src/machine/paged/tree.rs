@@ -205,10 +205,10 @@ impl Tree {
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<ShortBytes> {
         let (at, page) = self.locate(key);
         // Looked up first, so that removing what is absent copies nothing.
-        self.branches[at].pages[page].get(key)?;
+        let position = self.branches[at].pages[page].position_of(key)?;
         let branches = Arc::make_mut(&mut self.branches);
         let branch = &mut branches[at];
-        let old = Page::make_mut(&mut branch.pages_mut()[page]).remove(key);
+        let old = Page::make_mut(&mut branch.pages_mut()[page]).remove(key, position);
         self.len -= 1;
         if branch.pages[page].len == 0 && (at, page) != (0, 0) {
             branch.pages_mut().remove(page);
@@ -220,7 +220,7 @@ impl Tree {
                 Arc::make_mut(&mut self.bounds).set(at, branch.low().clone());
             }
         }
-        old
+        Some(old)
     }
 
     /// What `make` makes of key, facts and body of each record from this key on.
