@@ -130,7 +130,7 @@ async fn under_lease(
     let program = services.platforms.get(provider.id()).is_some_and(|one| one.program);
     // Before it is sent: what ends here has certainly not arrived.
     let not_loaded = |why: &str| Err(SendError::Transport { why: format!("its file: {why}") });
-    let loaded = match program {
+    let loaded = match program || content.media.is_none() {
         true => None,
         false => tokio::select! {
             biased;

@@ -210,15 +210,17 @@ impl TurnRun {
                 }
             }
         }
-        let said = self.scope.take_said();
-        ops.extend(self.scope.sends(&said));
+        let listed = self.scope.take_said();
+        // With durability the outbox sends it.
+        let said = if self.runtime.durable { Vec::new() } else { listed.clone() };
+        ops.extend(self.scope.sends(listed));
         ops.extend(remembered);
         ops.extend(self.scope.take_writes());
         if self.scope.journaled().is_some() {
             ops.push(Op::Acknowledge(ticket));
         }
         // What is still to be said is said under the turn.
-        let silent = self.runtime.durable || !said.iter().any(|send| send.deliver);
+        let silent = !said.iter().any(|send| send.deliver);
         if self.runtime.fenced_store && !ops.is_empty() && silent {
             ops.extend(self.ending());
         }

@@ -273,8 +273,8 @@ impl TurnRun {
         }
         match self.remembered().await {
             Ok(remembered) => {
-                let said = self.scope.sends(&self.scope.take_said());
-                self.end_with(said.into_iter().chain(remembered).collect()).await;
+                let said = self.scope.sends(self.scope.take_said());
+                self.end_with(said.chain(remembered).collect()).await;
             }
             Err(error) => self.failed(error).await,
         }

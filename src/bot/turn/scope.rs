@@ -230,7 +230,7 @@ impl Scope {
 
     /// What was said and not committed, taken out in order.
     pub(crate) fn take_said(&self) -> Vec<Outgoing> {
-        self.said.lock().pending.drain(..).collect()
+        std::mem::take(&mut self.said.lock().pending).into()
     }
 
     /// Puts back what a failed early commit had taken.
@@ -254,15 +254,13 @@ impl Scope {
 
     /// What this adds to the chat's outbox; without durability only where being listed is being
     /// delivered, and where a commit may hold several operations.
-    pub(crate) fn sends(&self, said: &[Outgoing]) -> Vec<Op> {
-        let chat = room(self.chat());
+    pub(crate) fn sends(&self, said: Vec<Outgoing>) -> impl Iterator<Item = Op> + use<'_> {
         let (durable, several) = (self.services.durable, self.services.fenced_store);
-        let said = said.iter().filter(|send| durable || several && send.keep > 0);
-        let op = |send: &Outgoing| {
-            let send = Outgoing { deliver: durable && send.deliver, ..send.clone() };
-            Op::Send { chat: chat.clone(), send }
-        };
-        said.map(op).collect()
+        let said = said.into_iter().filter(move |send| durable || several && send.keep > 0);
+        said.map(move |send| {
+            let send = Outgoing { deliver: durable && send.deliver, ..send };
+            Op::Send { chat: room(self.chat()), send }
+        })
     }
 
     /// Commits this much of what was said, ahead of the turn's end, after this write.
@@ -271,7 +269,7 @@ impl Scope {
         write: Option<Op>,
         said: &[Outgoing],
     ) -> Result<Vec<Revision>, CommitError> {
-        let ops: Vec<Op> = write.into_iter().chain(self.sends(said)).collect();
+        let ops: Vec<Op> = write.into_iter().chain(self.sends(said.to_vec())).collect();
         let written = match ops.is_empty() {
             true => Ok(Vec::new()),
             false => self.services.store.commit(self.authority(), ops).await,
