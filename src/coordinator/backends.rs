@@ -188,6 +188,10 @@ macro_rules! pass_on {
                 let $this = self;
                 $inner.events()
             }
+            fn take_adopted_outboxes(&self) -> Option<Vec<String>> {
+                let $this = self;
+                $inner.take_adopted_outboxes()
+            }
             fn clock(&self) -> Arc<dyn Clock> {
                 let $this = self;
                 $inner.clock()

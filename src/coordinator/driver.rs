@@ -23,8 +23,9 @@ use tokio::sync::mpsc;
 use super::duplicate_ids::Namesakes;
 use super::error::{CoordinationError, CoordinatorEvent, LostReason};
 use super::lease::{Lease, Returned};
+use super::outboxes;
 use super::session::Session;
-use super::shared::{CoordinatorState, EVENTS_KEPT, Phase};
+use super::shared::{CoordinatorState, Phase};
 use crate::clock::BootInstant;
 use crate::group::{SessionEvent, SessionEvents, Unavailable, read_session};
 use crate::machine::{
@@ -45,12 +46,6 @@ const LAPSE_MAX: Duration = Duration::from_secs(5);
 
 /// Between two attempts of anything that failed at once.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
-
-/// How often a session waits at its opening for those who read its events.
-const ADOPTION_WAITS_MAX: u32 = 100_000;
-
-/// Outboxes named again at each renewal: an event that its reader was too slow for is made good.
-const OUTBOXES_NAMED_MAX: usize = 1_000;
 
 /// How long a session that was closed on purpose is tried to be ended.
 const CLOSE_WITHIN: Duration = Duration::from_secs(5);
@@ -189,7 +184,7 @@ async fn serve(shared: &Arc<CoordinatorState>, opened: Opened, namesakes: &mut N
     shared.tell(CoordinatorEvent::Opened { incarnation });
     // Effects of the opening itself came before anybody could listen.
     session.resync();
-    adopt_outboxes(shared, incarnation).await;
+    outboxes::adopt_all(shared, incarnation).await;
 
     let ended = {
         let reason = tokio::select! {
@@ -314,7 +309,7 @@ async fn dispatch(
                     };
                 }
                 SessionEvent::Effect(Effect::OutboxAdopted { chat, .. }) => {
-                    shared.tell(CoordinatorEvent::OutboxAdopted { chat });
+                    outboxes::adopt(shared, chat);
                 }
                 SessionEvent::Effect(Effect::OutboxReady { chat, .. }) => {
                     shared.tell(CoordinatorEvent::OutboxReady { chat });
@@ -324,7 +319,7 @@ async fn dispatch(
                 SessionEvent::Resync => {
                     grants.clear();
                     session.resync();
-                    name_outboxes(shared, session.incarnation(), 0);
+                    outboxes::name_again(shared, session.incarnation(), 0);
                     let own = session.incarnation();
                     if read_session(&*shared.group, |reads| reads.last_renewal(own)).is_none() {
                         return LostReason::Expired;
@@ -334,33 +329,6 @@ async fn dispatch(
         }
         session.granted(grants);
     }
-}
-
-/// Tells of the outboxes a session has from its first moment: each is left by one that ended. There may be more than
-/// events are kept, so it goes at the pace of whoever reads them; but not for ever, for somebody may not.
-async fn adopt_outboxes(shared: &CoordinatorState, session: Incarnation) {
-    let mut waits = ADOPTION_WAITS_MAX;
-    for chat in read_session(&*shared.group, |reads| reads.outboxes(session)) {
-        while waits > 0 && shared.events.len() > EVENTS_KEPT / 2 {
-            waits -= 1;
-            tokio::task::yield_now().await;
-        }
-        shared.tell(CoordinatorEvent::OutboxAdopted { chat: chat.clone() });
-        shared.tell(CoordinatorEvent::OutboxReady { chat });
-    }
-}
-
-/// Tells of outboxes that wait to be sent, from the `from`-th on.
-fn name_outboxes(shared: &CoordinatorState, session: Incarnation, from: usize) -> usize {
-    let all = read_session(&*shared.group, |reads| reads.outboxes(session));
-    let from = if from < all.len() { from } else { 0 };
-    let named = all.into_iter().skip(from).take(OUTBOXES_NAMED_MAX);
-    let chats: Vec<String> = named.collect();
-    let next = from + chats.len();
-    for chat in chats {
-        shared.tell(CoordinatorEvent::OutboxReady { chat });
-    }
-    next
 }
 
 /// Renews every lease / 3, until the session is lost.
@@ -378,7 +346,7 @@ async fn renew(
     loop {
         shared.clock.sleep_until(renewed + length / 3).await;
         shared.worker_is_alive().await;
-        outbox = name_outboxes(shared, session.incarnation(), outbox);
+        outbox = outboxes::name_again(shared, session.incarnation(), outbox);
         let seen = read_session(&*shared.group, |reads| reads.last_renewal(session.incarnation()));
         last_seq = seen.map_or(last_seq, |seq| last_seq.max(seq)) + 1;
         let sent = shared.clock.now();

@@ -362,6 +362,10 @@ impl Coordinator for GroupCoordinator {
         self.shared.events.subscribe()
     }
 
+    fn take_adopted_outboxes(&self) -> Option<Vec<String>> {
+        Some(std::mem::take(&mut *self.shared.adopted.lock()))
+    }
+
     fn clock(&self) -> Arc<dyn Clock> {
         self.shared.clock.clone()
     }

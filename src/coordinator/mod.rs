@@ -18,6 +18,7 @@ pub(crate) mod guards;
 pub(crate) mod held_message;
 pub(crate) mod lease;
 pub(crate) mod options;
+pub(crate) mod outboxes;
 pub(crate) mod queue_position;
 pub(crate) mod session;
 pub(crate) mod shared;
@@ -180,6 +181,12 @@ pub trait Coordinator: Send + Sync + 'static {
 
     /// What happens from now on.
     fn events(&self) -> tokio::sync::broadcast::Receiver<CoordinatorEvent>;
+
+    /// The chats of all [`CoordinatorEvent::OutboxAdopted`] since the last call, also of those that were missed. `None`
+    /// if this coordinator tells them by events alone.
+    fn take_adopted_outboxes(&self) -> Option<Vec<String>> {
+        None
+    }
 
     /// The clock leases are judged by.
     fn clock(&self) -> Arc<dyn crate::clock::Clock>;

@@ -73,6 +73,8 @@ pub(crate) struct CoordinatorState {
     pub(crate) phase: crate::watch::Sender<Phase>,
     pub(crate) journaled: mpsc::UnboundedSender<Journaled>,
     pub(crate) events: broadcast::Sender<CoordinatorEvent>,
+    /// Chats whose outboxes were adopted, until the bot takes them.
+    pub(crate) adopted: Mutex<Vec<String>>,
     /// How turns stay here, for this session and the next ones.
     pub(crate) sticky: crate::watch::Sender<Option<Sticky>>,
     /// Whether whoever takes the turns still does, where that was vouched for.
@@ -98,6 +100,7 @@ impl CoordinatorState {
             phase: crate::watch::channel(Phase::New).0,
             journaled,
             events: broadcast::channel(EVENTS_KEPT).0,
+            adopted: Mutex::default(),
             sticky: crate::watch::channel(None).0,
             worker: Mutex::default(),
             trouble: Mutex::default(),

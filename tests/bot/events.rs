@@ -10,7 +10,7 @@ use botmesh::bot::{
 use botmesh::cli::demo;
 use botmesh::coordinator::{CoordinationError, Coordinator, LostReason, UnavailableCause};
 use botmesh::provider::SendError;
-use botmesh::store::{CommitError, StoreError};
+use botmesh::store::{Authority, CommitError, Op, Outgoing, StoreError};
 use botmesh::testing::MemoryCoordinator;
 use botmesh::types::{Fence, Incarnation};
 use tokio::sync::Semaphore;
@@ -179,6 +179,36 @@ async fn g3_a_send_in_flight_at_a_crash_follows_on_unknown() {
         ann.says("2").await.hears("echo: 2").await;
         assert_eq!(ann.heard_texts(), ["echo: 1", "echo: 2"]);
         assert_eq!(b.provider.resent(), resent, "{on_unknown:?}");
+    }
+}
+
+/// More chats than events are kept for a reader: none of their replies is taken for one that was never tried.
+#[tokio::test]
+async fn g3_replies_of_ten_thousand_chats_follow_on_unknown_after_a_crash() {
+    const CHATS: usize = 10_000;
+    let reply = |chat: usize| {
+        let (id, in_reply_to, body) =
+            (chat.to_string(), String::new(), br#"{"text":"hi"}"#.to_vec());
+        let send = Outgoing { id, in_reply_to, body, turn_seq: 1, deliver: true, keep: 0 };
+        Op::Send { chat: format!("x:{chat}"), send }
+    };
+    for is_there_before in [true, false] {
+        let mut bots = Bots::new();
+        let make = |bot| demo::flows(bot).on_unknown(OnUnknown::Drop);
+        let a = bots.start(make).await;
+        a.provider.set_stalled(true);
+        a.bot.store().commit(Authority::Nobody, (0..CHATS).map(reply).collect()).await.unwrap();
+        let before = if is_there_before { Some(bots.start(make).await) } else { None };
+        bots.kill(a).await;
+        let b = match before {
+            Some(b) => b,
+            None => bots.start(make).await,
+        };
+        // The clock stands: they are dealt with at once, and not as renewals name them.
+        let dropped = || figure(&b.bot, "sends_unknown", "") == CHATS as u64;
+        until("each is told to be in doubt", dropped).await;
+        let is_sent = |chat: &usize| !b.provider.user(&chat.to_string()).heard().is_empty();
+        assert_eq!((0..CHATS).filter(is_sent).count(), 0, "there before: {is_there_before}");
     }
 }
 

@@ -42,6 +42,17 @@ impl Sender {
         let task = sending(services.clone(), room);
         services.tasks.spawn(task);
     }
+
+    /// Takes on the outboxes that others have left to this replica. `false` if only events tell of them.
+    pub(crate) fn adopt(services: &Arc<Services>) -> bool {
+        // Held over the taking: whoever finds nothing to take finds it here.
+        let mut doubtful = services.sender.doubtful.lock();
+        let Some(rooms) = services.coordinator.take_adopted_outboxes() else { return false };
+        doubtful.extend(rooms.iter().cloned());
+        drop(doubtful);
+        rooms.into_iter().for_each(|room| Self::ready(services, room));
+        true
+    }
 }
 
 /// How a pass over a room's outbox ended.
@@ -135,6 +146,8 @@ async fn pass(
         // Recorded before the next goes out: one at most is in doubt.
         return mark(services, room, number, me).await.unwrap_or(Pass::More);
     }
+    // A turn's own commit may have started this pass before the event was read.
+    Sender::adopt(services);
     let last = entries.last().filter(|_| is_all).map(|entry| entry.number);
     for entry in &entries {
         tries.at(entry.number);

@@ -202,6 +202,7 @@ async fn listening(runtime: Arc<Runtime>, mut events: broadcast::Receiver<Coordi
             Ok(event) => on_coordinator_event(&runtime, event),
             Err(broadcast::error::RecvError::Lagged(missed)) => {
                 tracing::error!(%missed, "events of the coordinator were missed");
+                Sender::adopt(&runtime.services);
             }
             Err(broadcast::error::RecvError::Closed) => return,
         }
@@ -223,7 +224,9 @@ fn on_coordinator_event(runtime: &Arc<Runtime>, event: CoordinatorEvent) {
         }
         CoordinatorEvent::OutboxAdopted { chat } => {
             tracing::debug!(%chat, "an outbox is this replica's now");
-            runtime.sender.doubt(chat);
+            if !Sender::adopt(&runtime.services) {
+                runtime.sender.doubt(chat);
+            }
         }
         CoordinatorEvent::OutboxReady { chat } => Sender::ready(&runtime.services, chat),
         CoordinatorEvent::DeadLettered { chat, ticket, id } => {
