@@ -99,7 +99,7 @@ impl Machine {
     ) {
         let EntryRef { unsent: deliver, keep, .. } = entry;
         self.reap_outbox(name, effects);
-        let (id, found) = (send_digest(name, &entry.id), self.tables.outboxes.get(name));
+        let (id, found) = (send_digest(name, entry.id), self.tables.outboxes.get(name));
         if found.is_some_and(|outbox| self.knows_id(name, &outbox, &id)) {
             return;
         }
