@@ -180,11 +180,12 @@ async fn serve(shared: &Arc<CoordinatorState>, opened: Opened, namesakes: &mut N
     namesakes
         .opened(incarnation, &read_session(&*shared.group, |reads| reads.namesakes(incarnation)));
     tracing::info!(prefix = %shared.prefix, replica = %shared.replica, %incarnation, "session open");
+    let inherited = outboxes::inherit(shared, incarnation);
     shared.enter(Phase::Open(session.clone()));
     shared.tell(CoordinatorEvent::Opened { incarnation });
     // Effects of the opening itself came before anybody could listen.
     session.resync();
-    outboxes::adopt_all(shared, incarnation).await;
+    outboxes::tell_inherited(shared, inherited).await;
 
     let ended = {
         let reason = tokio::select! {

@@ -20,12 +20,18 @@ pub(super) fn adopt(shared: &CoordinatorState, chat: String) {
     shared.tell(CoordinatorEvent::OutboxAdopted { chat });
 }
 
-/// Tells of the outboxes a session has from its first moment: each is left by one that ended. There may be more than
-/// events are kept, so it goes at the pace of whoever reads them; but not for ever, for somebody may not.
-pub(super) async fn adopt_all(shared: &CoordinatorState, session: Incarnation) {
+/// The outboxes a session has from its first moment: each is left by one that ended. To be called before anybody can
+/// send under that session.
+pub(super) fn inherit(shared: &CoordinatorState, session: Incarnation) -> Vec<String> {
     let chats = read_session(&*shared.group, |reads| reads.outboxes(session));
     // What an earlier session had adopted is among these, or another's.
     shared.adopted.lock().clone_from(&chats);
+    chats
+}
+
+/// Tells of those. There may be more than events are kept, so it goes at the pace of whoever reads them; but not for
+/// ever, for somebody may not.
+pub(super) async fn tell_inherited(shared: &CoordinatorState, chats: Vec<String>) {
     let mut waits = ADOPTION_WAITS_MAX;
     for chat in chats {
         while waits > 0 && shared.events.len() > EVENTS_KEPT / 2 {
