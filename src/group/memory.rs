@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 use super::blobs::{BlobError, BlobId, Blobs, MemoryBlobs};
 use super::{Deadlines, ExecuteError, Group, Unavailable, Wakeups};
 use crate::clock::{BootInstant, Clock, SystemClock};
-use crate::machine::{Batch, BatchReply, ClientId, Command, Effect, Limits, Machine, Reply};
+use crate::machine::{Batch, BatchReply, ClientId, Command, Effect, LEVEL, Limits, Machine, Reply};
 use crate::task;
 use crate::types::{NodeId, Prefix};
 
@@ -107,12 +107,10 @@ impl MemoryHub {
 
     /// A hub with these limits, on this clock.
     pub fn with(limits: Limits, clock: Arc<dyn Clock>) -> Self {
-        let state = State {
-            machine: Machine::new(limits),
-            deadlines: Deadlines::new(),
-            index: 0,
-            effects: Vec::new(),
-        };
+        let mut machine = Machine::new(limits);
+        // It has no older program to wait for.
+        machine.raise_level(LEVEL);
+        let state = State { machine, deadlines: Deadlines::new(), index: 0, effects: Vec::new() };
         Self {
             inner: Arc::new(Inner {
                 clock,
@@ -140,6 +138,15 @@ impl Inner {
     /// Applies one command and hands out its effects.
     fn apply(&self, command: Command) -> Reply {
         let mut state = self.state.lock();
+        let reply = self.apply_entry(&mut state, command);
+        // As a leader does, until all is free that a large session has left.
+        while state.machine.is_ending() {
+            self.apply_entry(&mut state, Command::Noop);
+        }
+        reply
+    }
+
+    fn apply_entry(&self, state: &mut State, command: Command) -> Reply {
         let batch = Batch {
             client: CLIENT,
             lane: 0,
@@ -148,7 +155,7 @@ impl Inner {
             commands: vec![command],
         };
         state.index += 1;
-        let State { machine, deadlines, index, effects } = &mut *state;
+        let State { machine, deadlines, index, effects } = state;
         let reply = machine.apply(*index, &batch, effects);
         let effects = std::mem::take(effects);
         if deadlines.observe(&effects, self.clock.now()) {
@@ -156,7 +163,6 @@ impl Inner {
         }
         // Under the lock: the next apply's effects must not overtake these.
         self.wakeups.dispatch(effects);
-        drop(state);
         match reply {
             BatchReply::Applied(mut replies) if replies.len() == 1 => replies.remove(0),
             // One lane, serials without a gap, one boot: every batch runs.

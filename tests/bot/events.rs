@@ -212,6 +212,18 @@ async fn g3_replies_of_ten_thousand_chats_follow_on_unknown_after_a_crash() {
     }
 }
 
+/// Many platforms count messages within a chat.
+#[tokio::test]
+async fn g1_the_same_id_in_two_chats_is_two_messages_in_memory_too() {
+    let mut bots = Bots::new();
+    let a = bots.start(demo::flows).await;
+    for name in ["ann", "bob"] {
+        let user = a.provider.user(name);
+        assert!(!user.says_as("1", name).await.duplicate, "{name}");
+        user.hears(&format!("echo: {name}")).await;
+    }
+}
+
 /// A replica that gives its session up while a send is in flight: whoever has the outbox next cannot
 /// know whether it arrived, as after a crash.
 #[tokio::test]
