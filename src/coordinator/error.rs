@@ -107,7 +107,8 @@ pub enum CoordinatorEvent {
         other: Incarnation,
     },
     /// A chat's outbox came to this incarnation from one that died or was lost: whether its first
-    /// unsent reply went out is unknown. `OutboxReady` follows.
+    /// unsent reply went out is unknown. `OutboxReady` follows. It is missed while there is no connection to
+    /// a node, or the node catches up by a snapshot; [`crate::store::Store::unsent_replies`] is exact.
     OutboxAdopted {
         /// The chat's canonical string.
         chat: String,

@@ -1,7 +1,7 @@
 //! Tells a replica which outboxes are its session's to send.
 //!
-//! Events may be missed. That one is ready is therefore told again and again. That one was adopted cannot be read from
-//! the machine later, and decides whether a reply may go out twice (guarantee G3), so it is kept until it is taken.
+//! Events may be missed. That one is ready is therefore told again and again. That one was adopted is kept until
+//! it is taken: where the store cannot tell, it decides whether a reply may go out twice (guarantee G3).
 
 use super::error::CoordinatorEvent;
 use super::shared::{CoordinatorState, EVENTS_KEPT};

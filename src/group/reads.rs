@@ -17,7 +17,7 @@ use crate::clock::BootInstant;
 use crate::machine::paged::Fetch;
 use crate::machine::{
     DeadLetter, Grant, Holder, Interruptions, JournalRecord, Machine, OutboxEntry, QueueKey, Row,
-    RowKey, SessionKind, TaskView, TicketState,
+    RowKey, SessionKind, TaskView, TicketState, UnsentReplies,
 };
 use crate::types::{Fence, Incarnation, Prefix, TicketId};
 
@@ -174,6 +174,19 @@ pub enum Query {
     Task(Prefix, String),
     /// The queue in which a ticket waits, whoever has the ticket.
     WaitsIn(Prefix, TicketId),
+    /// What a session has to send next in a chat. Only nodes of command level 8 and above know this query.
+    Unsent {
+        /// The bot.
+        prefix: Prefix,
+        /// The chat.
+        chat: String,
+        /// The session.
+        sender: Incarnation,
+        /// Number of the last entry that it has sent.
+        after: u64,
+        /// How many at most.
+        limit: usize,
+    },
 }
 
 /// A type that is the result of some kind of [`Query`].
@@ -219,6 +232,8 @@ results! {
     Task(Option<TaskView>),
     /// Of [`Query::WaitsIn`].
     WaitsIn(Option<QueueKey>),
+    /// Of [`Query::Unsent`].
+    Unsent(Option<UnsentReplies>),
 }
 
 impl Query {
@@ -241,6 +256,10 @@ impl Query {
             Self::OutboxOwner(prefix, chat) => {
                 QueryResult::OutboxOwner(machine.outbox_owner(prefix, chat))
             }
+            Self::Unsent { prefix, chat, sender, after, limit } => {
+                let unsent = machine.fetch_unsent(prefix, chat, *sender, *after, *limit);
+                return unsent.map(QueryResult::Unsent);
+            }
             Self::DeadLetters(prefix) => QueryResult::DeadLetters(machine.dead_letters(prefix)),
             Self::Task(prefix, id) => QueryResult::Task(machine.task(prefix, id)),
             Self::WaitsIn(prefix, ticket) => {
@@ -259,9 +278,11 @@ impl Query {
             Self::Outbox { prefix, chat, .. } => Some(Topic::Replies(prefix.clone(), chat.clone())),
             Self::Task(prefix, id) => Some(Topic::Task(prefix.clone(), id.clone())),
             // A queue's topic is raised by grants, not when the last ticket ends.
-            Self::Holder(_) | Self::Rows { .. } | Self::OutboxOwner(..) | Self::DeadLetters(_) => {
-                None
-            }
+            Self::Holder(_)
+            | Self::Rows { .. }
+            | Self::OutboxOwner(..)
+            | Self::DeadLetters(_)
+            | Self::Unsent { .. } => None,
         }
     }
 }

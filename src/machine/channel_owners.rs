@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use super::command::{QueueKey, QueueKind, SessionKind};
 use super::facts::{ChatName, PrefixId};
-use super::reply::Effect;
+use super::reply::{Effect, EndReason};
 use super::state::Machine;
 use super::tables::TicketKey;
 use crate::types::{Incarnation, Prefix};
@@ -177,7 +177,15 @@ impl Machine {
                 Some(holdings) => drop(holdings.outboxes.remove(&chat)),
                 None => drop(self.index.orphan_outboxes.remove(&chat)),
             }
-            // Whoever had it may have been at a send.
+            // Whoever had it may have been at a send. One that ends within this entry passes it on with its reason.
+            let may_have_sent =
+                had.is_some_and(|had| match self.tables.ending_sessions.get(&had) {
+                    Some(reason) => *reason != EndReason::Closed,
+                    None => self.tables.sessions.contains(&had),
+                });
+            if may_have_sent {
+                self.doubt_next_reply(&chat);
+            }
             let adopter = owner.and_then(|owner| Some((owner, self.tables.sessions.get(&owner)?)));
             if let Some((session, record)) = adopter {
                 let (prefix, chat) = (record.prefix.clone(), chat.chat.to_string());

@@ -19,6 +19,7 @@ impl Machine {
         self.check_journal();
         self.check_interruptions();
         self.check_outboxes();
+        self.check_doubts();
         self.check_rest();
         self.check_index();
     }

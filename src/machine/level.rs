@@ -16,7 +16,7 @@
 //! * The agreed level never falls.
 
 use super::command::{Batch, Command, Op};
-use super::levels::LEVEL_LOWEST;
+use super::levels::{LEVEL_DOUBTS, LEVEL_LOWEST};
 use super::reply::Reply;
 use super::state::Machine;
 
@@ -86,6 +86,9 @@ impl Machine {
     }
 
     pub(crate) fn raise_level(&mut self, level: u32) -> Reply {
+        if self.level() < LEVEL_DOUBTS && level >= LEVEL_DOUBTS {
+            self.begin_doubts();
+        }
         if level > self.level() {
             self.tables.levels.insert((), level);
         }
@@ -107,10 +110,10 @@ mod tests {
     /// A new table needs a higher level, as a new command does: an older program refuses its records.
     #[test]
     fn m5_every_table_is_counted_in_the_level() {
-        let known: Vec<u8> = (1..=19).chain([21, 22, 23, 24]).collect();
+        let known: Vec<u8> = (1..=19).chain(21..=25).collect();
         assert_eq!(
             (Tables::TAGS, LEVEL),
-            (&known[..], 7),
+            (&known[..], 8),
             "list it under its level, and raise that"
         );
     }

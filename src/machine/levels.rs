@@ -14,7 +14,8 @@ pub const LEVEL_LOWEST: u32 = 1;
 /// | 5 | what a rekeyed chat has waiting goes to its channel's owner |
 /// | 6 | `Op::Begin`, `EndReason::GivenUp`; ends of processes count for messages; message ids are their chat's; table 24 |
 /// | 7 | `Op::Reassign`, `Op::GiveUp` |
-pub const LEVEL: u32 = 7;
+/// | 8 | replies in doubt are recorded; table 25 |
+pub const LEVEL: u32 = 8;
 
 /// From this level on, a session that has much ends in slices.
 pub(crate) const LEVEL_SLICES: u32 = 4;
@@ -31,3 +32,6 @@ pub(crate) const LEVEL_CHAT_IDS: u32 = 6;
 
 /// From this level on, a replica can give a message to another, or up.
 pub(crate) const LEVEL_REASSIGN: u32 = 7;
+
+/// From this level on, the state says which replies may have gone out already.
+pub(crate) const LEVEL_DOUBTS: u32 = 8;

@@ -19,6 +19,7 @@
 //! | `dedupe`, `arrivals` | message ids seen, and in which order |
 //! | `session_reaper` | the end of a session that holds much, in slices |
 //! | `interruptions` | messages that were being handled when a process ended |
+//! | `unsent` | replies that wait, and which of them may have gone out |
 //! | `rekey` | a chat's key that changes |
 //! | `views` | the reading side |
 //! | `table`, `shard`, `tables`, `index`, `digest_set` | how the state is kept |
@@ -68,17 +69,18 @@ pub(crate) mod tables;
 pub(crate) mod tasks;
 #[cfg(test)]
 mod tests;
+pub(crate) mod unsent;
 pub(crate) mod views;
 
 pub use command::{
     Admit, Authority, Batch, ClientId, Command, Expect, IdempotencyKey, Op, Outgoing, QueueKey,
     QueueKind, RowKey, SessionKind, Table,
 };
-pub(crate) use levels::LEVEL_REASSIGN;
 pub use levels::{LEVEL, LEVEL_LOWEST};
+pub(crate) use levels::{LEVEL_DOUBTS, LEVEL_REASSIGN};
 pub use records::{
     DeadLetter, JournalRecord, Limits, LoadError, OutboxEntry, Row, SessionView, TaskView,
-    TicketState,
+    TicketState, UnsentReplies,
 };
 pub use reply::{Admission, BatchReply, Effect, EndReason, Grant, Holder, Limit, Refusal, Reply};
 pub use state::{Interruptions, Machine};

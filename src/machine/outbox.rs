@@ -88,7 +88,7 @@ impl Machine {
     }
 
     /// Adds an entry at the end of a chat's outbox, unless its id is known there. `sender` is to send
-    /// it where nobody is to send yet.
+    /// it where nobody is to send yet. Returns its number, if it was added.
     pub(crate) fn append(
         &mut self,
         name: &Arc<ChatName>,
@@ -96,12 +96,12 @@ impl Machine {
         entry: EntryRef<'_>,
         sender: Option<Incarnation>,
         effects: &mut Vec<Effect>,
-    ) {
+    ) -> Option<u64> {
         let EntryRef { unsent: deliver, keep, .. } = entry;
         self.reap_outbox(name, effects);
         let (id, found) = (send_digest(name, entry.id), self.tables.outboxes.get(name));
         if found.is_some_and(|outbox| self.knows_id(name, &outbox, &id)) {
-            return;
+            return None;
         }
         let mut outbox = found.unwrap_or(Outbox { first: 1, known: 1, ..Outbox::default() });
         if outbox.ids() == SEARCHED_IDS_MAX {
@@ -134,6 +134,7 @@ impl Machine {
             }
             (false, _) => {}
         }
+        Some(number)
     }
 
     pub(crate) fn knows_id(&self, chat: &Arc<ChatName>, outbox: &Outbox, id: &Digest) -> bool {
@@ -224,6 +225,9 @@ impl Machine {
                 self.tables.entries.set(&key, &EntryFacts { unsent: false, ..entry });
             }
             sent += 1;
+        }
+        if sent > outbox.sent {
+            self.settle_doubts(&chat, sent);
         }
         outbox.sent = sent;
         if sent == last {

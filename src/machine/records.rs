@@ -178,6 +178,16 @@ pub struct OutboxEntry {
     pub keep: u32,
 }
 
+/// What a session has to send next in a chat.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnsentReplies {
+    /// In order.
+    pub entries: Vec<OutboxEntry>,
+    /// The numbers of entries that may have gone out already: a session had them that died, or that was made to give
+    /// them up.
+    pub in_doubt: Vec<u64>,
+}
+
 /// A message given up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetter {

@@ -25,7 +25,7 @@ use super::limits::check_key;
 use super::records::{JournalRecord, OutboxEntry};
 use super::reply::{Effect, Grant, Limit, Reply};
 use super::state::Machine;
-use super::tables::TicketKey;
+use super::tables::{Doubt, TicketKey};
 use crate::types::{Prefix, TicketId};
 
 /// What is below a key, under another.
@@ -250,6 +250,10 @@ impl Machine {
         name: String,
         effects: &mut Vec<Effect>,
     ) {
+        if self.tables.outboxes.get(from).is_some_and(|outbox| outbox.owner.is_some()) {
+            self.doubt_next_reply(from);
+        }
+        let doubt = self.tables.doubts.remove(from);
         let (entries, owner) = self.take_outbox(from);
         let to = Arc::new(ChatName { prefix: from.prefix, chat: name.into() });
         let unsent = |entry: &OutboxEntry| entry.unsent;
@@ -266,8 +270,21 @@ impl Machine {
             effects.push(Effect::OutboxAdopted { session, prefix: prefix.clone(), chat });
         }
         let sender = owner.or_else(|| self.pick_replica(to.prefix, &to.chat));
+        let in_doubt = match doubt {
+            Some(Doubt::Replies(numbers)) => numbers,
+            Some(Doubt::Unrecorded) => entries
+                .iter()
+                .filter(|entry| entry.unsent)
+                .take(1)
+                .map(|entry| entry.number)
+                .collect(),
+            None => Vec::new(),
+        };
         for entry in &entries {
-            self.append(&to, prefix, entry.into(), sender, effects);
+            let added = self.append(&to, prefix, entry.into(), sender, effects);
+            if let Some(number) = added.filter(|_| in_doubt.contains(&entry.number)) {
+                self.doubt_reply(&to, number);
+            }
         }
     }
 

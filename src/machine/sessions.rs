@@ -229,6 +229,9 @@ impl Machine {
         reason: EndReason,
         effects: &mut Vec<Effect>,
     ) {
+        if reason != EndReason::Closed {
+            self.doubt_next_reply(chat);
+        }
         let owner = self.pick_replica(chat.prefix, &chat.chat);
         let adopter = owner.filter(|_| reason != EndReason::Closed);
         if let Some((session, record)) =

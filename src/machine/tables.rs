@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::command::{IdempotencyKey, QueueKey, SessionKind};
 use super::digest::Digest;
 use super::encoding::decode;
-use super::facts::{EntryFacts, Outbox, PrefixId, RowFacts, SeenMessage};
+use super::facts::{ChatName, EntryFacts, Outbox, PrefixId, RowFacts, SeenMessage};
 use super::line::Line;
 use super::paged::{PagedChanges, PagedTable, Tree};
 use super::records::{JournalRecord, Limits, LoadError};
@@ -135,6 +135,15 @@ pub(crate) struct Interrupted {
     pub(crate) times: u32,
     /// A replica has said that it begins with it, and has its turn.
     pub(crate) begun: bool,
+}
+
+/// What may have gone out of an outbox's unsent replies.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Doubt {
+    /// Its next reply has waited since before the group recorded that.
+    Unrecorded,
+    /// These, by their numbers in ascending order.
+    Replies(Vec<u64>),
 }
 
 /// Names a task.
@@ -364,6 +373,8 @@ tables! {
     23 ending_sessions: SortedTable<Incarnation, EndReason>, 1;
     /// Messages that were interrupted by the end of a process.
     24 interrupted: Table<TicketKey, Interrupted>, FEW;
+    /// Outboxes with unsent replies that may have gone out.
+    25 doubts: Table<Arc<ChatName>, Doubt>, FEW;
 }
 
 impl Tables {

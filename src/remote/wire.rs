@@ -15,7 +15,8 @@
 //! request may wait after it was encoded.
 //!
 //! Invariants: the enums here grow at their end only, and a new variant is sent only to a side that has named a
-//! [`VERSION`] with it. A node sends the [`SessionUpdate`]s of a session in the order in which it applied them,
+//! [`VERSION`] with it, or in a group that has agreed on its command level.
+//! A node sends the [`SessionUpdate`]s of a session in the order in which it applied them,
 //! and before the answer to any command that it applied later.
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -270,6 +271,17 @@ mod tests {
         let mut frames = FrameReader::new(64);
         frames.push(&3u32.to_le_bytes());
         frames.next().unwrap_err();
+    }
+
+    #[test]
+    fn l8_golden_bytes_of_level_8() {
+        let (prefix, chat) = (Prefix::new("p").unwrap(), "c".to_owned());
+        let query = Query::Unsent { prefix, chat, sender: Incarnation(5), after: 6, limit: 7 };
+        assert_eq!(encode(&ClientMessage::Query(query)), [3, 9, 1, b'p', 1, b'c', 5, 6, 7][..]);
+        let unsent = crate::machine::UnsentReplies { entries: Vec::new(), in_doubt: vec![4] };
+        let mut frame = Vec::new();
+        write_message(0, &ServerMessage::Result(QueryResult::Unsent(Some(unsent))), &mut frame);
+        assert_eq!(frame[LENGTH_BYTES + HEAD_BYTES..], [3, 9, 1, 0, 1, 4]);
     }
 
     /// Version 1 for ever: a bot and a node of different versions meet in every upgrade.

@@ -6,10 +6,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use super::group::MemoryStore;
+use super::memory::MemoryStore;
 use super::{
     Authority, Claim, CommitError, Consistency, Feature, FencedLock, Op, RekeyError, Store,
-    StoreError, Taken,
+    StoreError, Taken, UnsentReplies,
 };
 use crate::clock::BootInstant;
 use crate::group::BlobId;
@@ -102,6 +102,16 @@ macro_rules! pass_on {
             async fn outbox_owner(&self, chat: &str) -> Result<Option<Incarnation>, StoreError> {
                 let $this = self;
                 $inner.outbox_owner(chat).await
+            }
+            async fn unsent_replies(
+                &self,
+                chat: &str,
+                sender: Incarnation,
+                after: u64,
+                limit: usize,
+            ) -> Result<Option<UnsentReplies>, StoreError> {
+                let $this = self;
+                $inner.unsent_replies(chat, sender, after, limit).await
             }
             async fn outbox_beyond(&self, chat: &str, after: u64) -> Result<(), StoreError> {
                 let $this = self;

@@ -5,7 +5,6 @@
 //! "not written".
 
 use std::fmt;
-use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,17 +17,17 @@ use super::{
 };
 use crate::clock::BootInstant;
 use crate::coordinator::error::LostReason;
-use crate::coordinator::{CoordinatorOptions, GroupCoordinator, MemoryCoordinator};
+use crate::coordinator::{CoordinatorOptions, GroupCoordinator};
 use crate::group::{
-    BlobId, ExecuteError, FromQueryResult, Group, MemoryHub, Query, QueryResult, fetch, look,
-    read_or_query, wait_for_change,
+    BlobId, ExecuteError, FromQueryResult, Group, Query, QueryResult, fetch, look, read_or_query,
+    wait_for_change,
 };
 use crate::machine::command::Table;
 use crate::machine::paged::Fetch;
 use crate::machine::records::{DeadLetter, JournalRecord, OutboxEntry, Row, TaskView as Task};
 use crate::machine::{
-    Authority as Holding, Command, Limit, Machine, Op as Step, QueueKey, QueueKind, Refusal, Reply,
-    RowKey as Key,
+    Authority as Holding, Command, LEVEL_DOUBTS, Limit, Machine, Op as Step, QueueKey, QueueKind,
+    Refusal, Reply, RowKey as Key, UnsentReplies,
 };
 use crate::types::{
     ChatKey, Incarnation, KEY_BYTES_MAX, Prefix, Revision, RowKey, TicketId, VALUE_BYTES_MAX,
@@ -45,7 +44,7 @@ const LEVEL_ENTERING: u32 = 6;
 pub struct GroupStore {
     group: Arc<dyn Group>,
     prefix: Prefix,
-    shared: bool,
+    pub(super) shared: bool,
 }
 
 /// The store over a node of a Raft group: `RaftStore::new(node, prefix)`.
@@ -423,6 +422,28 @@ impl Store for GroupStore {
         self.look_up(|machine| machine.outbox_owner(&self.prefix, chat), query).await
     }
 
+    async fn unsent_replies(
+        &self,
+        chat: &str,
+        sender: Incarnation,
+        after: u64,
+        limit: usize,
+    ) -> Result<Option<UnsentReplies>, StoreError> {
+        // An older node would end the connection over a query that it does not know.
+        if self.group.remote_machine().is_some() && self.group.command_level() < LEVEL_DOUBTS {
+            return Ok(None);
+        }
+        let prefix = &self.prefix;
+        let query = || Query::Unsent {
+            prefix: prefix.clone(),
+            chat: chat.to_owned(),
+            sender,
+            after,
+            limit,
+        };
+        self.fetch(|machine| machine.fetch_unsent(prefix, chat, sender, after, limit), query).await
+    }
+
     async fn outbox_beyond(&self, chat: &str, after: u64) -> Result<(), StoreError> {
         let (prefix, chat) = (self.prefix.clone(), chat.to_owned());
         let outbox = Query::Outbox { prefix, chat, after, limit: 1 };
@@ -545,53 +566,5 @@ impl Store for GroupStore {
 
     async fn tend_files(&self) -> Result<(), StoreError> {
         files::tend(self).await
-    }
-}
-
-/// A store in this process, on a hub of its own: nothing of it survives.
-#[derive(Clone, Debug)]
-pub struct MemoryStore {
-    store: GroupStore,
-    hub: MemoryHub,
-}
-
-impl MemoryStore {
-    /// An empty store. It says that it is not shared; where replicas in this process are to share
-    /// one, it is [`MemoryHub::store`] that does.
-    pub fn new(prefix: Prefix) -> Self {
-        let mut store = MemoryHub::new().store(prefix);
-        store.store.shared = false;
-        store
-    }
-
-    /// Its hub, for coordinators of other replicas.
-    pub fn hub(&self) -> &MemoryHub {
-        &self.hub
-    }
-
-    /// A coordinator of the same hub and prefix.
-    pub fn coordinator(&self, options: CoordinatorOptions) -> MemoryCoordinator {
-        MemoryCoordinator::with(&self.hub, self.prefix.clone(), options)
-    }
-}
-
-impl Default for MemoryStore {
-    /// An empty store in the default prefix.
-    fn default() -> Self {
-        Self::new(MemoryHub::default_prefix())
-    }
-}
-
-impl Deref for MemoryStore {
-    type Target = GroupStore;
-    fn deref(&self) -> &GroupStore {
-        &self.store
-    }
-}
-
-impl MemoryHub {
-    /// The store of this prefix, shared by all replicas on this hub.
-    pub fn store(&self, prefix: Prefix) -> MemoryStore {
-        MemoryStore { store: GroupStore::new(self.as_group(), prefix), hub: self.clone() }
     }
 }

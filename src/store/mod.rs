@@ -13,6 +13,7 @@ pub mod conformance;
 mod ext;
 mod files;
 mod group;
+mod memory;
 
 use std::time::Duration;
 
@@ -26,11 +27,13 @@ use crate::types::{ChatKey, Fence, Incarnation, Prefix, Revision, TicketId};
 pub use ext::{StoreExt, UpdateError};
 pub(crate) use files::file_room;
 pub(crate) use group::user_key;
-pub use group::{GroupStore, MemoryStore, RaftStore, RemoteStore};
+pub use group::{GroupStore, RaftStore, RemoteStore};
+pub use memory::MemoryStore;
 
 pub use crate::group::{BLOB_BYTES_MAX, BlobId};
 pub use crate::machine::{
     Admit, DeadLetter, Expect, JournalRecord, OutboxEntry, Outgoing, Row, TaskView as Task,
+    UnsentReplies,
 };
 pub use crate::types::{RowKey, Table};
 
@@ -337,6 +340,21 @@ pub trait Store: Send + Sync + 'static {
     /// Who is to send what the chat's outbox holds, as this node sees it. A live session that finds
     /// itself here stays it until it has marked the last entry as sent.
     async fn outbox_owner(&self, chat: &str) -> Result<Option<Incarnation>, StoreError>;
+
+    /// The first `limit` unsent entries of a chat's outbox after a number, and which of them may have gone out
+    /// already; no entry unless `sender` owns the outbox. As this node sees it, in one read.
+    ///
+    /// `None` if the store cannot tell what is in doubt. The bot then goes by the coordinator's events, which
+    /// [can be missed](crate::coordinator::CoordinatorEvent::OutboxAdopted). A store that wraps another passes this on.
+    async fn unsent_replies(
+        &self,
+        _chat: &str,
+        _sender: Incarnation,
+        _after: u64,
+        _limit: usize,
+    ) -> Result<Option<UnsentReplies>, StoreError> {
+        Ok(None)
+    }
 
     /// Returns once the chat's outbox has an entry after that number.
     async fn outbox_beyond(&self, chat: &str, after: u64) -> Result<(), StoreError>;

@@ -212,6 +212,20 @@ async fn g3_replies_of_ten_thousand_chats_follow_on_unknown_after_a_crash() {
     }
 }
 
+/// Only a death leaves a reply in doubt: one that was posted while no replica ran is sent whatever the policy.
+#[tokio::test]
+async fn g3_a_reply_that_nobody_can_have_sent_is_not_dropped() {
+    let mut bots = Bots::new();
+    let (id, in_reply_to, body) = ("1".to_owned(), String::new(), br#"{"text":"hi"}"#.to_vec());
+    let send = Outgoing { id, in_reply_to, body, turn_seq: 1, deliver: true, keep: 0 };
+    let store = bots.hub.store(botmesh::group::MemoryHub::default_prefix());
+    let reply = vec![Op::Send { chat: "x:ann".to_owned(), send }];
+    botmesh::store::Store::commit(&store, Authority::Nobody, reply).await.unwrap();
+    let a = bots.start(|bot| demo::flows(bot).on_unknown(OnUnknown::Drop)).await;
+    a.provider.user("ann").hears("hi").await;
+    assert_eq!(figure(&a.bot, "sends_unknown", ""), 0);
+}
+
 /// Many platforms count messages within a chat.
 #[tokio::test]
 async fn g1_the_same_id_in_two_chats_is_two_messages_in_memory_too() {

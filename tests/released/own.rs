@@ -304,3 +304,41 @@ impl Coordinator for OwnCoordinator {
         self.0.clock()
     }
 }
+
+/// Such a store cannot tell what is in doubt, so the coordinator's events do.
+#[tokio::test]
+async fn g3_a_reply_in_doubt_follows_on_unknown_with_a_store_of_the_release() {
+    use botmesh::bot::{Bot, Coordination, OnUnknown, Route};
+    use botmesh::group::MemoryHub;
+    use botmesh::store::Outgoing;
+
+    let hub = MemoryHub::new();
+    let store = hub.store(MemoryHub::default_prefix());
+    let dying = MemoryCoordinator::new(&hub, "a");
+    dying.open().await.unwrap();
+    let reply = |text: &str| {
+        let (id, body) = (text.to_owned(), format!(r#"{{"text":"{text}"}}"#).into_bytes());
+        let send =
+            Outgoing { id, in_reply_to: String::new(), body, turn_seq: 1, deliver: true, keep: 9 };
+        Op::Send { chat: "mailbox:ann".to_owned(), send }
+    };
+    store
+        .commit(Authority::Nobody, ["under way", "second", "third"].map(reply).into())
+        .await
+        .unwrap();
+    let mailbox = Mailbox::default();
+    let bot = Bot::builder()
+        .provider(mailbox.clone())
+        .store(OwnStore(store))
+        .coordination(Coordination::new(OwnCoordinator(MemoryCoordinator::new(&hub, "b"))))
+        .on_unknown(OnUnknown::Drop)
+        .on(Route::Any, async |_| Ok(()));
+    let bot = bot.build().await.unwrap();
+    bot.start().await.unwrap();
+    let give_up =
+        botmesh::machine::Command::GiveUpSession { session: dying.incarnation().unwrap() };
+    dying.crash();
+    hub.as_group().execute(give_up, BootInstant::never()).await.unwrap();
+    assert_eq!([mailbox.next().await, mailbox.next().await], ["second", "third"]);
+    bot.stop().await.unwrap();
+}

@@ -3,11 +3,16 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use botmesh::bot::{Bot, Coordination, OnUnknown, Route};
 use botmesh::clock::{Clock, SystemClock};
 use botmesh::coordinator::{Admission, Admit, Coordinator, CoordinatorOptions};
+use botmesh::machine::{Command, LEVEL};
 use botmesh::raft::Secret;
 use botmesh::remote::RemoteGroup;
-use botmesh::store::{Authority, CommitError, Consistency, Expect, Op, RemoteStore, Store};
+use botmesh::store::{
+    Authority, CommitError, Consistency, Expect, Op, Outgoing, RemoteStore, Store,
+};
+use botmesh::testing::ScriptedProvider;
 use botmesh::types::{ChatKey, RowKey, Table};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -92,7 +97,7 @@ async fn pass(bot: TcpStream, node: SocketAddr, mut line: watch::Receiver<Line>)
 
 /// A group, a bot's connection to it through proxies, and one that nothing happens to.
 struct Scene {
-    _cluster: Cluster,
+    cluster: Cluster,
     proxies: Vec<Proxy>,
     group: RemoteGroup,
     witness: RemoteGroup,
@@ -110,7 +115,7 @@ impl Scene {
         let group = RemoteGroup::connect(through, secret.clone()).await.unwrap();
         let straight = cluster.nodes.iter().map(|node| node.cluster.to_string());
         let witness = RemoteGroup::connect(straight, secret).await.unwrap();
-        Self { _cluster: cluster, proxies, group, witness }
+        Self { cluster, proxies, group, witness }
     }
 
     /// The proxy that the bot's connection goes through.
@@ -209,6 +214,59 @@ async fn l8_an_admission_whose_answer_is_lost_is_repeated_and_handled_once() {
     let mut after = replica.take_ticket(&chat).await.unwrap();
     let until = SystemClock.now() + PATIENCE;
     replica.wait_turn(&mut after, until).await.unwrap().release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g3_a_reply_that_is_inherited_without_a_connection_follows_on_unknown() {
+    let scene = Scene::start().await;
+    let prefix = fresh("heir");
+    let witness = RemoteStore::new(scene.witness.as_group(), prefix.clone());
+    let is_agreed = async || scene.group.as_group().command_level() == LEVEL;
+    until("the group has its level", is_agreed).await;
+    let dying = witness.coordinator(CoordinatorOptions::default());
+    dying.open().await.unwrap();
+    let reply = |text: &str| {
+        let (id, body) = (text.to_owned(), format!(r#"{{"text":"{text}"}}"#).into_bytes());
+        let send =
+            Outgoing { id, in_reply_to: String::new(), body, turn_seq: 1, deliver: true, keep: 0 };
+        Op::Send { chat: "x:ann".to_owned(), send }
+    };
+    witness.commit(Authority::Nobody, vec![reply("under way"), reply("untried")]).await.unwrap();
+
+    let (store, provider) =
+        (RemoteStore::new(scene.group.as_group(), prefix), ScriptedProvider::new("x"));
+    let lease = Duration::from_secs(60);
+    let heir = store.coordinator(CoordinatorOptions { lease, ..CoordinatorOptions::default() });
+    let bot = Bot::builder().provider(provider.clone()).store(store).on_unknown(OnUnknown::Drop);
+    let bot = bot.on(Route::Any, async |_| Ok(())).coordination(Coordination::new(heir.clone()));
+    let bot = bot.build().await.unwrap();
+    bot.start().await.unwrap();
+
+    scene.proxies.iter().for_each(|proxy| proxy.set(Line::Closed));
+    until("the bot is cut off", async || scene.group.connected_to().is_none()).await;
+    let session = dying.incarnation().unwrap();
+    dying.crash();
+    let give_up = Command::GiveUpSession { session };
+    scene.witness.as_group().execute(give_up, SystemClock.now() + PATIENCE).await.unwrap();
+    assert_eq!(witness.outbox_owner("x:ann").await.unwrap(), heir.incarnation());
+    // Whichever node the bot finds has applied that, and so sends no update of it.
+    for node in crate::each_node(&scene.cluster).await {
+        node.as_group().barrier(SystemClock.now() + PATIENCE).await.unwrap();
+    }
+    scene.proxies.iter().for_each(|proxy| proxy.set(Line::Open));
+
+    let ann = provider.user("ann");
+    until("the bot goes on", async || ann.heard_texts().contains(&"untried".to_owned())).await;
+    assert_eq!(ann.heard_texts(), ["untried"]);
+    bot.stop().await.unwrap();
+}
+
+async fn until(what: &str, is_so: impl AsyncFn() -> bool) {
+    let until = Instant::now() + PATIENCE;
+    while !is_so().await {
+        assert!(Instant::now() < until, "waited in vain until {what}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
 }
 
 /// Whether somebody holds the chat's turn, as another connection sees it.

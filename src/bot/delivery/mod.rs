@@ -9,6 +9,7 @@
 //! | `files` | pictures and documents that a bot says |
 //! | `gate` | when a message may go out, as far as its account is concerned |
 //! | `outbox` | sends what turns have committed, in order, once |
+//! | `unsent` | reads what is to be sent next, and what of it is in doubt |
 //! | `send` | one send, for as long as its lease is renewed |
 //! | `seen` | message ids that a bot without durability remembers |
 //! | `send_state` | which chats are being sent to, and how far |
@@ -27,3 +28,4 @@ pub(crate) mod send_state;
 pub(crate) mod tags;
 pub(crate) mod undelivered;
 pub(crate) mod undelivered_rows;
+pub(crate) mod unsent;

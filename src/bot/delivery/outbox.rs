@@ -19,17 +19,16 @@ use super::gate;
 use super::send::{Tries, back_off, hand_over};
 use super::send_state::Sender;
 use super::undelivered;
+use super::unsent::{self, Page};
 use crate::bot::error::{ReplyError, RuntimeError};
 use crate::bot::events::Event;
 use crate::bot::options::OnUnknown;
 use crate::bot::runtime::services::{Phase, Services};
 use crate::content::Content;
 use crate::provider::{Body, ContentBody, Delivery, Provider, SendError};
-use crate::store::{OutboxEntry, Store, StoreError};
+use crate::store::OutboxEntry;
 use crate::types::{ChatKey, Fence, Incarnation, hidden};
 
-/// Entries read at once.
-const PAGE: usize = 64;
 /// How long the record of a room's last entry may wait for another command.
 const MARK_WITHIN: Duration = Duration::from_millis(200);
 
@@ -123,19 +122,8 @@ async fn pass(
     // Asked before anything is read: that record may be applied during a read, which then shows a sent entry as
     // unsent, or an entry of the next owner.
     let unmarked = services.sender.unmarked(room, me);
-    match services.store.outbox_owner(room).await {
-        Ok(owner) if owner == Some(me) => {}
-        Ok(_) => return Pass::Empty,
-        Err(error) => {
-            tracing::warn!(room = %hidden(room), %error, "the outbox cannot be read");
-            return Pass::Wait(tries.failed(services.clock.now()));
-        }
-    }
-    let page = match unmarked {
-        Some(number) => unsent_after(&*services.store, room, number).await,
-        None => unsent(services, room).await,
-    };
-    let Unsent { entries, is_all } = match page {
+    let Page { entries, in_doubt, is_all } = match unsent::read(services, room, me, unmarked).await
+    {
         Ok(page) => page,
         Err(error) => {
             tracing::warn!(room = %hidden(room), %error, "the outbox cannot be read");
@@ -146,13 +134,14 @@ async fn pass(
         // Recorded before the next goes out: one at most is in doubt.
         return mark(services, room, number, me).await.unwrap_or(Pass::More);
     }
-    // A turn's own commit may have started this pass before the event was read.
-    Sender::adopt(services);
     let last = entries.last().filter(|_| is_all).map(|entry| entry.number);
     for entry in &entries {
         tries.at(entry.number);
-        let doubtful = services.sender.doubtful.lock().remove(room);
-        let sent = match doubtful && unknown(services, chat, entry) == OnUnknown::Drop {
+        let doubtful = in_doubt.contains(&entry.number);
+        if doubtful && tries.doubt(me) {
+            unknown(services, chat, entry);
+        }
+        let sent = match doubtful && services.on_unknown == OnUnknown::Drop {
             true => Sent::Yes,
             // Boxed: it is most of this future, and many passes find nothing to send.
             false => Box::pin(send(services, provider, chat, entry, me, tries)).await,
@@ -181,37 +170,6 @@ fn unknown(services: &Services, chat: &ChatKey, entry: &OutboxEntry) -> OnUnknow
     let key = ChatKey { participant, ..chat.clone() }.to_string();
     services.events.emit(Event::SendUnknown { key, id: entry.id.clone() });
     services.on_unknown
-}
-
-/// The first entries that were not sent.
-struct Unsent {
-    entries: Vec<OutboxEntry>,
-    /// Whether the outbox ends with their page. Their number does not tell: sent ones may have been on it, too.
-    is_all: bool,
-}
-
-async fn unsent(services: &Services, room: &str) -> Result<Unsent, StoreError> {
-    let known = services.sender.sent(room);
-    let page = unsent_after(&*services.store, room, known).await?;
-    if !page.entries.is_empty() || known == 0 {
-        return Ok(page);
-    }
-    // What was remembered may be of an outbox that is gone: look at all of it.
-    services.sender.forget(room);
-    unsent_after(&*services.store, room, 0).await
-}
-
-async fn unsent_after(store: &dyn Store, room: &str, mut after: u64) -> Result<Unsent, StoreError> {
-    loop {
-        let mut entries = store.outbox(room, after, PAGE).await?;
-        let is_all = entries.len() < PAGE;
-        let Some(last) = entries.last() else { return Ok(Unsent { entries, is_all }) };
-        after = last.number;
-        entries.retain(|entry| entry.unsent);
-        if !entries.is_empty() {
-            return Ok(Unsent { entries, is_all });
-        }
-    }
 }
 
 /// Records what was sent last in a room, with whatever this replica commits next. A bot that stops
@@ -385,31 +343,6 @@ async fn given_up(
         Err(error) => {
             tracing::debug!(id = %entry.id, %error, "a reply is not given up yet");
             Sent::Later(tries.failed(services.clock.now()))
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::group::MemoryHub;
-    use crate::store::{Authority, Op, Outgoing};
-
-    #[tokio::test]
-    async fn g3_a_page_that_is_short_because_part_was_sent_is_not_the_end() {
-        let store = MemoryHub::new().store(MemoryHub::default_prefix());
-        let reply = |number: u64| {
-            let (id, in_reply_to, body) = (number.to_string(), String::new(), Vec::new());
-            let deliver = number > 10;
-            let send = Outgoing { id, in_reply_to, body, turn_seq: number, deliver, keep: 1_000 };
-            Op::Send { chat: "x:ann".to_owned(), send }
-        };
-        store.commit(Authority::Nobody, (1..=100).map(reply).collect()).await.unwrap();
-        for (after, numbers, is_all) in [(0, 11..65, false), (64, 65..101, true), (100, 0..0, true)]
-        {
-            let page = unsent_after(&store, "x:ann", after).await.unwrap();
-            let found: Vec<u64> = page.entries.iter().map(|entry| entry.number).collect();
-            assert_eq!((found, page.is_all), (numbers.collect(), is_all), "after {after}");
         }
     }
 }

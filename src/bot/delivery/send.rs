@@ -173,6 +173,8 @@ pub(crate) struct Tries {
     since: Option<BootInstant>,
     /// Whether it was told that a person has to change something.
     told: bool,
+    /// The session under which it was told that it came here in doubt.
+    doubted: Option<Incarnation>,
 }
 
 impl Tries {
@@ -222,6 +224,11 @@ impl Tries {
     /// How many may have arrived.
     pub(crate) fn unknowns(&self) -> u32 {
         self.unknown
+    }
+
+    /// It came to this session in doubt. Whether that is still to be told.
+    pub(crate) fn doubt(&mut self, me: Incarnation) -> bool {
+        self.doubted.replace(me) != Some(me)
     }
 
     /// Whether what hinders it is to be told: once a reply.

@@ -20,8 +20,8 @@ const ROOMS_AT_ONCE_MAX: usize = 1024;
 pub(crate) struct Sender {
     // Room → whether it became ready again since its task last looked.
     pub(crate) rooms: Mutex<HashMap<String, bool>>,
-    // Room → how far it was sent, so that a pass need not go through what stays listed. Bounded:
-    // emptied when full, which costs the next passes a longer look.
+    // Room → how far it was sent, so that a search need not go through what stays listed. Only rooms that
+    // were searched are here. Bounded: emptied when full, which costs the next searches a longer look.
     sent: Mutex<HashMap<String, u64>>,
     // Room → what was sent in it and is not recorded yet, and as whom.
     pub(crate) unmarked: Mutex<HashMap<String, (Incarnation, u64)>>,
@@ -50,6 +50,11 @@ impl Sender {
     /// The room's sender died or lost its lease, perhaps while it sent.
     pub(crate) fn doubt(&self, room: String) {
         self.doubtful.lock().insert(room);
+    }
+
+    /// Whether events have put the room in doubt since the last call.
+    pub(crate) fn take_doubt(&self, room: &str) -> bool {
+        self.doubtful.lock().remove(room)
     }
 
     /// A session is lost: what is sent under it ends.
@@ -86,16 +91,19 @@ impl Sender {
         }
     }
 
+    /// How far the room is known to be sent. It is kept track of from now on.
     pub(crate) fn sent(&self, room: &str) -> u64 {
-        self.sent.lock().get(room).copied().unwrap_or(0)
-    }
-
-    pub(crate) fn sent_up_to(&self, room: &str, number: u64) {
         let mut sent = self.sent.lock();
         if sent.len() >= SENT_KNOWN_MAX {
             sent.clear();
         }
-        sent.insert(room.to_owned(), number);
+        *sent.entry(room.to_owned()).or_insert(0)
+    }
+
+    pub(crate) fn sent_up_to(&self, room: &str, number: u64) {
+        if let Some(sent) = self.sent.lock().get_mut(room) {
+            *sent = number;
+        }
     }
 
     /// What this session sent last in a room, where that is not recorded yet.
@@ -117,10 +125,6 @@ impl Sender {
         if unmarked.get(room) == Some(&(me, number)) {
             unmarked.remove(room);
         }
-    }
-
-    pub(crate) fn forget(&self, room: &str) {
-        self.sent.lock().remove(room);
     }
 
     /// Ends the room's task unless the room became ready again.

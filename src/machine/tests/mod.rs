@@ -15,4 +15,5 @@ mod session_reaper;
 mod stored;
 mod transcript;
 mod turns;
+mod unsent;
 mod writes;

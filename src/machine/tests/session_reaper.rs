@@ -6,6 +6,7 @@ use proptest::sample::select;
 
 use super::kit::{Kit, holder, message, p, put, queue, row, send, turn};
 use crate::machine::command::{Authority, Command, Expect, Op, QueueKey, QueueKind, SessionKind};
+use crate::machine::facts::ChatName;
 use crate::machine::levels::{LEVEL, LEVEL_SLICES};
 use crate::machine::records::TicketState;
 use crate::machine::reply::{Admission, Effect, Grant, Holder, Refusal, Reply};
@@ -400,6 +401,8 @@ impl Side {
             let entries: Vec<_> =
                 entries.map(|entry| (entry.number, entry.id, entry.unsent)).collect();
             all.push(format!("{entries:?} {:?}", machine.outbox_owner(&p(), &chat)));
+            let name = ChatName { prefix: machine.prefix_id(&p()).unwrap(), chat: chat.into() };
+            all.push(format!("{:?}", machine.tables.doubts.get(&name)));
         }
         all.push(format!("{:?}", machine.row(&row("r")).map(|row| (row.value, row.revision))));
         all
