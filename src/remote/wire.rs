@@ -15,9 +15,8 @@
 //! request may wait after it was encoded.
 //!
 //! Invariants: the enums here grow at their end only, and a new variant is sent only to a side that has named a
-//! [`VERSION`] with it, or in a group that has agreed on its command level.
-//! A node sends the [`SessionUpdate`]s of a session in the order in which it applied them,
-//! and before the answer to any command that it applied later.
+//! [`VERSION`] with it, or in a group that has agreed on its command level. A node sends the [`SessionUpdate`]s of a
+//! session in the order in which it applied them, and before the answer to any command that it applied later.
 
 use bytes::{Buf, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};

@@ -27,6 +27,7 @@
 #![allow(clippy::unwrap_used)]
 
 pub mod tasks;
+pub mod unsent;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +41,7 @@ use crate::machine::command::Expect;
 use crate::machine::{Admission, Admit, Outgoing};
 use crate::types::{ChatKey, Fence, Revision, RowKey, Table, TicketId, VALUE_BYTES_MAX};
 use tasks::g4_an_occurrence_is_one_replicas_until_it_is_finished;
+use unsent::g3_unsent_replies_are_told_to_their_sender;
 
 /// Longest a check waits for anything.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -102,6 +104,7 @@ where
         c9_after_its_last_attempt_a_message_is_a_dead_letter,
         g1_a_message_is_handled_once,
         g3_an_outbox_keeps_order_and_passes_over_known_ids,
+        g3_unsent_replies_are_told_to_their_sender,
         g4_an_occurrence_is_one_replicas_until_it_is_finished,
     );
 }

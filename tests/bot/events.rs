@@ -212,6 +212,22 @@ async fn g3_replies_of_ten_thousand_chats_follow_on_unknown_after_a_crash() {
     }
 }
 
+/// The doubt stays in the state until the reply is sent, so every try finds it.
+#[tokio::test]
+async fn g3_an_inherited_doubt_is_told_once_however_often_the_reply_is_tried() {
+    let mut bots = Bots::new();
+    let a = bots.start(demo::flows).await;
+    a.provider.set_stalled(true);
+    a.provider.user("ann").says("1").await;
+    until("the reply is under way", || a.provider.stalled() == 1).await;
+    let b = bots.start(demo::flows).await;
+    b.provider.fail_next(vec![SendError::Transport { why: "no route".into() }; 3]);
+    bots.kill(a).await;
+    bots.pass(Duration::from_secs(5)).await;
+    b.provider.user("ann").hears("echo: 1").await;
+    assert_eq!(figure(&b.bot, "sends_unknown", ""), 1);
+}
+
 /// Only a death leaves a reply in doubt: one that was posted while no replica ran is sent whatever the policy.
 #[tokio::test]
 async fn g3_a_reply_that_nobody_can_have_sent_is_not_dropped() {
