@@ -24,12 +24,11 @@ use crate::types::{Incarnation, Prefix};
 impl Machine {
     /// The outbox is taken from a session that may have been sending its next reply.
     pub(crate) fn doubt_next_reply(&mut self, chat: &Arc<ChatName>) {
-        if let Some(outbox) = self.tables.outboxes.get(chat) {
-            if self.tables.doubts.get(chat) == Some(&Doubt::Unrecorded) {
-                self.tables.doubts.remove(chat);
-            }
-            self.doubt_reply(chat, outbox.sent + 1);
-        }
+        self.doubt_reply(chat, self.next_reply(chat));
+    }
+
+    fn next_reply(&self, chat: &ChatName) -> u64 {
+        self.tables.outboxes.get(chat).map_or(0, |outbox| outbox.sent) + 1
     }
 
     /// This unsent reply may have gone out.
@@ -37,15 +36,16 @@ impl Machine {
         if self.level() < LEVEL_DOUBTS {
             return;
         }
-        match self.tables.doubts.get_mut(chat) {
-            None => drop(self.tables.doubts.insert(chat.clone(), Doubt::Replies(vec![number]))),
-            Some(Doubt::Replies(numbers)) => {
-                if let Err(place) = numbers.binary_search(&number) {
-                    numbers.insert(place, number);
-                }
-            }
-            Some(Doubt::Unrecorded) => {}
+        let mut numbers = match self.tables.doubts.get(chat) {
+            None => Vec::new(),
+            Some(Doubt::Replies(numbers)) => numbers.clone(),
+            // Events are not asked any more, so the reply that only they knew of counts as in doubt.
+            Some(Doubt::Unrecorded) => vec![self.next_reply(chat)],
+        };
+        if let Err(place) = numbers.binary_search(&number) {
+            numbers.insert(place, number);
         }
+        self.tables.doubts.insert(chat.clone(), Doubt::Replies(numbers));
     }
 
     /// More of the outbox is recorded as sent, now up to this number.

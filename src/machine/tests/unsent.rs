@@ -141,6 +141,17 @@ fn m5_of_replies_that_are_older_than_its_level_a_group_says_that_it_cannot_tell(
 }
 
 #[test]
+fn m5_a_doubt_is_kept_behind_a_reply_that_is_older_than_its_level() {
+    let mut kit = at_level(LEVEL_DOUBTS - 1);
+    let a = kit.replica("a");
+    say(&mut kit, "x:new", &["n1", "n2"]);
+    kit.run(Command::RaiseLevel { level: LEVEL_DOUBTS });
+    say(&mut kit, "x:old", &["o1", "o2"]);
+    rekey(&mut kit, "x:old", "x:new");
+    assert_eq!(unsent(&kit, "x:new", a).unwrap(), "n1? n2 o1? o2");
+}
+
+#[test]
 fn m5_golden_bytes_of_doubts() {
     let mut kit = Kit::new();
     let a = kit.replica("a");
