@@ -9,6 +9,7 @@ mod support;
 mod released {
     mod api;
     mod data;
+    mod in_doubt;
     mod names;
     mod own;
     mod paths;

@@ -138,11 +138,9 @@ async fn l8_a_commit_whose_answer_is_lost_is_called_unknown_and_is_not_repeated(
     proxy.set(Line::NoAnswers);
     let commit = store.commit(Authority::Nobody, put(&row, Expect::Absent));
     let cut = async {
-        let until = Instant::now() + PATIENCE;
-        while witness.read(&row, Consistency::Linearizable).await.unwrap().is_none() {
-            assert!(Instant::now() < until, "the node never got the commit");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let is_written =
+            async || witness.read(&row, Consistency::Linearizable).await.unwrap().is_some();
+        until("the node has the commit", is_written).await;
         proxy.set(Line::Closed);
     };
     let (committed, ()) = tokio::join!(commit, cut);
@@ -191,12 +189,8 @@ async fn l8_an_admission_whose_answer_is_lost_is_repeated_and_handled_once() {
     let admitted = replica.admit(vec![message("1"), message("2")]);
     let cut = async {
         let witness = scene.witness.as_group();
-        let until = Instant::now() + PATIENCE;
         // Two messages: one turn is held, one waits.
-        while !is_held(&*witness, &store, &chat).await {
-            assert!(Instant::now() < until, "the node never got the messages");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        until("the node has the messages", async || is_held(&*witness, &store, &chat).await).await;
         proxy.set(Line::Closed);
     };
     let (admitted, ()) = tokio::join!(admitted, cut);
