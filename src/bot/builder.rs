@@ -121,7 +121,7 @@ impl BotBuilder {
         S: State,
         F: Clone + AsyncFnOnce(&mut Convo<S>) -> Result + for<'a> Dialogue<'a, S>,
     {
-        self.flow(Flow::of_one_piece(id, dialogue))
+        self.flow(Flow::from_fn(id, dialogue))
     }
 
     /// How long a question waits for its answer where neither it nor its flow says anything else;
@@ -206,16 +206,26 @@ impl BotBuilder {
     }
 
     /// What becomes of replies that may have arrived (default [`OnUnknown::Resend`]).
-    pub fn on_unknown(mut self, on_unknown: OnUnknown) -> Self {
+    pub fn on_unknown_delivery(mut self, on_unknown: OnUnknown) -> Self {
         self.on_unknown = on_unknown;
         self
     }
 
+    #[doc(hidden)]
+    pub fn on_unknown(self, on_unknown: OnUnknown) -> Self {
+        self.on_unknown_delivery(on_unknown)
+    }
+
     /// What the user is told when their message is given up: its handler failed at each attempt, or ended
     /// the process. Said once, by whichever replica is there. Without it they are told nothing.
-    pub fn say_on_failure(mut self, content: impl Into<Content>) -> Self {
+    pub fn failure_message(mut self, content: impl Into<Content>) -> Self {
         self.say_on_failure = Some(content.into());
         self
+    }
+
+    #[doc(hidden)]
+    pub fn say_on_failure(self, content: impl Into<Content>) -> Self {
+        self.failure_message(content)
     }
 
     /// Which messages are handled again after their handler or step failed, by the error and the number of the
@@ -254,9 +264,14 @@ impl BotBuilder {
 
     /// Remembers the last so many messages of each chat, the bot's own among them, 100 at most:
     /// [`Ctx::history`] has them.
-    pub fn remember(mut self, messages: usize) -> Self {
+    pub fn keep_history(mut self, messages: usize) -> Self {
         self.remembered = messages.min(history::MESSAGES_MAX);
         self
+    }
+
+    #[doc(hidden)]
+    pub fn remember(self, messages: usize) -> Self {
+        self.keep_history(messages)
     }
 
     /// By whose sessions durable jobs are claimed, where it is not the coordinator of the chats: one

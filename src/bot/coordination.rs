@@ -8,7 +8,7 @@ use super::handover::Handover;
 use super::options::{Durability, ProviderSession};
 use crate::coordinator::{Coordinator, Sticky};
 
-/// See [`Coordination::stop_within`].
+/// See [`Coordination::shutdown_timeout`].
 pub(crate) const STOP_WITHIN: Duration = Duration::from_secs(8);
 
 /// How a bot shares its chats with its other replicas (guarantee A2).
@@ -30,13 +30,13 @@ impl fmt::Debug for Coordination {
         f.debug_struct("Coordination")
             .field("replica", self.coordinator.replica())
             .field("turn_wait", &self.turn_wait)
-            .field("settle", &self.step_timeout)
+            .field("step_timeout", &self.step_timeout)
             .field("provider_session", &self.provider_session)
             .field("provider_down", &self.provider_down)
             .field("durability", &self.durability)
             .field("handover", &self.handover)
             .field("sticky", &self.sticky)
-            .field("stop_within", &self.stop_within)
+            .field("shutdown_timeout", &self.stop_within)
             .finish()
     }
 }
@@ -84,17 +84,29 @@ impl Coordination {
 
     /// The longest a step may run (default 1 min); a longer one is stopped and its turn released.
     #[must_use]
-    pub fn settle(mut self, settle: Duration) -> Self {
-        self.step_timeout = settle;
+    pub fn step_timeout(mut self, timeout: Duration) -> Self {
+        self.step_timeout = timeout;
         self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn settle(self, timeout: Duration) -> Self {
+        self.step_timeout(timeout)
     }
 
     /// How long a stop waits for what runs (default 8 s: containers are given ten). What is left then is cut,
     /// and another replica goes on with it.
     #[must_use]
-    pub fn stop_within(mut self, stop_within: Duration) -> Self {
-        self.stop_within = stop_within;
+    pub fn shutdown_timeout(mut self, timeout: Duration) -> Self {
+        self.stop_within = timeout;
         self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stop_within(self, timeout: Duration) -> Self {
+        self.shutdown_timeout(timeout)
     }
 
     /// Who connects providers that allow one session only (default `Auto`).

@@ -14,6 +14,12 @@ pub enum Pass {
     Stop,
 }
 
+impl Pass {
+    /// Passes the message to the next hook, or to the conversation or handler after the last hook.
+    #[allow(non_upper_case_globals, reason = "it is used like a variant")]
+    pub const Continue: Self = Self::On;
+}
+
 /// The code of a hook, as a bound: an async function or closure of `&mut Ctx`. See
 /// [`Script`](super::conversation::script::Script). Nobody names it.
 pub trait Hook<'a>: Send + Sync + 'static {

@@ -230,8 +230,13 @@ impl Content {
 
     /// What the platform itself has already, by its own id: a `file_id` of Telegram's, a media id of
     /// Meta's.
-    pub fn known(kind: MediaKind, id: impl Into<String>) -> Self {
+    pub fn from_file_id(kind: MediaKind, id: impl Into<String>) -> Self {
         Self { media: Some(Media::known(kind, id.into())), ..Self::default() }
+    }
+
+    #[doc(hidden)]
+    pub fn known(kind: MediaKind, id: impl Into<String>) -> Self {
+        Self::from_file_id(kind, id)
     }
 
     /// A place, in degrees north and east.

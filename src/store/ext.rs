@@ -6,7 +6,7 @@ use super::{Authority, CommitError, Consistency, Op, Store, StoreError};
 use crate::coordinator::Turn;
 use crate::machine::command::Expect;
 use crate::machine::records::Row;
-use crate::types::{ChatKey, Revision, RowKey, Table};
+use crate::types::{ChatKey, Revision, RowKey, Table, TicketId};
 
 /// Attempts of [`StoreExt::update_row`] before it gives up: each lost one means that another writer
 /// went on.
@@ -89,6 +89,21 @@ pub trait StoreExt: Store {
                 Err(fault) => return Err(fault.into()),
             }
         }
+    }
+
+    /// Puts a dead letter back in its chat's queue, with its attempt count reset.
+    ///
+    /// Returns `false` if no dead letter has this ticket. Use [`Store::dead_letters`] to list them.
+    #[doc(alias("requeue", "redrive"))]
+    async fn retry_dead_letter(&self, ticket: TicketId) -> Result<bool, CommitError> {
+        self.settle_dead_letter(ticket, true).await
+    }
+
+    /// Deletes a dead letter without handling it.
+    ///
+    /// Returns `false` if no dead letter has this ticket.
+    async fn discard_dead_letter(&self, ticket: TicketId) -> Result<bool, CommitError> {
+        self.settle_dead_letter(ticket, false).await
     }
 }
 

@@ -254,7 +254,7 @@ async fn b5_settle_cuts_a_long_step_and_keeps_its_checkpoint() {
         bot.flow(Flow::new(LONG, long).persistent())
             .on("long", async |ctx| Ok(ctx.enter(LONG, String::new()).await?))
     };
-    let a = bots.start_with(&make, |c| c.settle(Duration::from_secs(5))).await;
+    let a = bots.start_with(&make, |c| c.step_timeout(Duration::from_secs(5))).await;
     let mut events = a.bot.events();
     let ann = a.provider.user("ann");
     ann.says("long").await.hears("what?").await.says("this").await;

@@ -25,7 +25,7 @@ const TRIP: FlowId<String> = FlowId::new("trip");
 async fn trip(at: At, c: &mut Convo<String>) -> Result<Next<At>> {
     match at {
         At::City => {
-            let city = c.ask("City?").within(2 * MIN).await?;
+            let city = c.ask("City?").timeout(2 * MIN).await?;
             if city.is_none() {
                 c.say("No city, then.").await?;
             }
@@ -84,7 +84,7 @@ async fn case_c8_a_timeout_that_is_due_while_another_has_the_chat_says_nothing()
         bot.flow(Flow::new(TRIP, slow).persistent())
             .on("trip", async |ctx| Ok(ctx.enter(TRIP, String::new()).await?))
     };
-    let long = |c: botmesh::bot::Coordination| c.settle(10 * MIN);
+    let long = |c: botmesh::bot::Coordination| c.step_timeout(10 * MIN);
     let a = bots.start_with(&make, long).await;
     let b = bots.start_with(&make, long).await;
     let (at_a, at_b) = (a.provider.user("ann"), b.provider.user("ann"));
@@ -108,7 +108,7 @@ async fn c11_a_waits_timeout_restarts_with_the_code_that_runs_again() {
     let both = async |_: One, c: &mut Convo<()>| {
         let name = c.ask("Name?").await?;
         c.idle(MIN, Idle::say("Still there?"));
-        let city = c.ask("City?").within(3 * MIN).await?;
+        let city = c.ask("City?").timeout(3 * MIN).await?;
         c.say(format!("{name} of {}", city.unwrap_or_else(|| "nowhere".into()))).await?;
         c.end()
     };
@@ -192,7 +192,7 @@ async fn b6_the_conversations_own_timeout_ends_it_under_the_turn() {
             answer?;
             c.end()
         };
-        bot.flow(Flow::new(TRIP, asks).persistent().say_on_timeout("Too late."))
+        bot.flow(Flow::new(TRIP, asks).persistent().timeout_message("Too late."))
             .conversation_timeout(MIN)
             .on("trip", async |ctx| Ok(ctx.enter(TRIP, String::new()).await?))
             .on(Route::Any, async |ctx| Ok(ctx.reply("routed").await?))
@@ -226,7 +226,7 @@ async fn b5_a_sleep_as_long_as_settle_is_refused_and_a_shorter_one_sleeps() {
             .on("long", async |ctx| Ok(ctx.enter(NAP, 5).await?))
             .on("short", async |ctx| Ok(ctx.enter(NAP, 4).await?))
     };
-    let a = bots.start_with(make, |c| c.settle(Duration::from_secs(5))).await;
+    let a = bots.start_with(make, |c| c.step_timeout(Duration::from_secs(5))).await;
     let ann = a.provider.user("ann");
     let refused = ann.says("long").await.hears_any().await.text;
     assert!(refused.contains("5s") && refused.contains("settle"), "{refused}");
@@ -260,7 +260,7 @@ async fn b5_a_step_that_blocks_its_thread_is_fenced_off_and_reported() {
             .on("go", async |ctx| Ok(ctx.enter(BLOCK, ()).await?))
     };
     let mut bots = Bots::new();
-    let a = bots.start_with(make, |c| c.settle(Duration::from_secs(2))).await;
+    let a = bots.start_with(make, |c| c.step_timeout(Duration::from_secs(2))).await;
     let mut events = a.bot.events();
     let ann = a.provider.user("ann");
     ann.says("go").await.hears("Well?").await.says("this").await;
@@ -318,7 +318,7 @@ async fn b5_a_step_that_blocks_past_its_session_keeps_no_later_turn_waiting() {
     };
     let mut bots = Bots::new();
     // Its session ends long before `settle`: nobody has to fence it off any more.
-    let a = bots.start_with(make, |c| c.settle(10 * MIN)).await;
+    let a = bots.start_with(make, |c| c.step_timeout(10 * MIN)).await;
     let ann = a.provider.user("ann");
     ann.says("go").await.hears("Well?").await.says("this").await;
     until("it blocks", || runs.load(Ordering::SeqCst) == 1).await;
@@ -437,14 +437,14 @@ async fn c8_hooks_see_each_message_first_change_it_and_may_stop_it() {
         .start(|bot| {
             trips(bot)
                 .before_message(async |ctx| {
-                    Ok(if ctx.text() == "/mute" { Pass::Stop } else { Pass::On })
+                    Ok(if ctx.text() == "/mute" { Pass::Stop } else { Pass::Continue })
                 })
                 .before_message(async |ctx| {
                     if let Some(text) = ctx.text().strip_prefix("voice:").map(str::to_owned) {
                         ctx.set_text(text);
                         ctx.set_lang("de");
                     }
-                    Ok(Pass::On)
+                    Ok(Pass::Continue)
                 })
                 .on("lang", async |ctx| {
                     let lang = ctx.lang().unwrap_or("none").to_owned();

@@ -175,7 +175,7 @@ async fn q6_the_author_says_which_failures_are_tried_again() {
     let tries = Arc::new(AtomicU32::new(0));
     let counted = tries.clone();
     let a = bots.start(|bot: BotBuilder| {
-        bot.say_on_failure("That did not work.")
+        bot.failure_message("That did not work.")
             .retry_if(|error, attempt| attempt < 2 && !error.to_string().contains("hopeless"))
             .on(Route::Any, async move |ctx| {
                 counted.fetch_add(1, Ordering::SeqCst);
@@ -212,7 +212,7 @@ async fn q6_an_attempt_that_is_given_up_leaves_no_writes() {
     let mut bots = Bots::new();
     let a = bots.start(|bot: BotBuilder| {
         bot.retry_if(|_, _| false)
-            .say_on_failure("That did not work.")
+            .failure_message("That did not work.")
             .on(Route::WithPerson, async |ctx| Ok(ctx.reply("a person reads this").await?))
             .on("person", async |ctx| {
                 ctx.hand_to_person().await?;
@@ -263,7 +263,7 @@ async fn a2_without_durability_a_flow_still_changes_hands() {
 async fn o9_whose_message_is_given_up_is_told_so_once() {
     let mut bots = Bots::new();
     let make = |bot: BotBuilder| {
-        bot.say_on_failure("Sorry, that did not work.")
+        bot.failure_message("Sorry, that did not work.")
             .on("poison", async |_| Err("no".into()))
             .on(Route::Any, async |ctx| Ok(ctx.reply("fine").await?))
     };
@@ -333,7 +333,7 @@ async fn c9_after_a_wait_whose_end_was_cut_what_is_said_to_the_answer_is_heard()
     let make = |bot: BotBuilder| {
         let (stuck, runs) = (stuck.clone(), runs.clone());
         let city = async move |_: One, c: &mut Convo<()>| {
-            match c.ask("City?").within(Duration::from_secs(60)).await? {
+            match c.ask("City?").timeout(Duration::from_secs(60)).await? {
                 Some(city) => c.say(format!("To {city}.")).await?,
                 None => {
                     c.say("Later, then.").await?;

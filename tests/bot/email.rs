@@ -25,7 +25,7 @@ pub struct Replica {
 
 /// Of address bot@shop.example, without a bound that these tests would meet.
 pub fn email() -> Email {
-    Email::new("mail", "Bot@shop.example").unwrap().turns_max(1_000, Duration::from_secs(1))
+    Email::new("mail", "Bot@shop.example").unwrap().rate_limit(1_000, Duration::from_secs(1))
 }
 
 fn reading(server: Server) -> Email {
@@ -194,7 +194,7 @@ async fn case_w19_a_server_that_falls_silent_keeps_no_mail_back() {
     let relay = Relay::start(dovecot.port).await;
     let server = Server::plain("127.0.0.1", relay.port).login("shop", "secret");
     let hub = MemoryHub::new();
-    let provider = reading(server).patience(Duration::from_secs(2)).smtp(smtp.server());
+    let provider = reading(server).timeout(Duration::from_secs(2)).smtp(smtp.server());
     let a = start(&hub, provider, echo).await;
     a.bot.ready().await;
     dovecot.deliver(mail(ANN, "1@a.example", "s", "one"));
@@ -238,7 +238,7 @@ async fn case_w20_mail_is_neither_skipped_nor_answered_twice_wherever_its_reader
     let server = || Server::plain("127.0.0.1", relay.port).login("shop", "secret");
     let provider = || {
         let patience = Duration::from_secs(120);
-        reading(server()).patience(patience).smtp(smtp.server()).from_the_beginning()
+        reading(server()).timeout(patience).smtp(smtp.server()).from_the_beginning()
     };
     let clock = ManualClock::new();
     let hub = MemoryHub::with_clock(clock.clone());
@@ -495,7 +495,7 @@ async fn d4_tls_is_asked_for_and_kept_to() {
         Server::plain("127.0.0.1", dovecot.port).login("shop", "wrong"),
     ] {
         let what = format!("{refused:?}");
-        let provider = reading(refused).patience(Duration::from_secs(5));
+        let provider = reading(refused).timeout(Duration::from_secs(5));
         let a = start(&MemoryHub::new(), provider, echo).await;
         let ready = tokio::time::timeout(Duration::from_millis(300), a.bot.ready()).await;
         assert!(ready.is_err(), "{what} is let in");

@@ -103,7 +103,7 @@ async fn g3_a_send_whose_answer_was_lost_follows_on_unknown() {
         [(OnUnknown::Resend, &["echo: 1", "echo: 2"][..]), (OnUnknown::Drop, &["echo: 2"][..])]
     {
         let mut bots = Bots::new();
-        let a = bots.start(|bot| demo::flows(bot).on_unknown(on_unknown)).await;
+        let a = bots.start(|bot| demo::flows(bot).on_unknown_delivery(on_unknown)).await;
         let mut events = a.bot.events();
         let lost = SendError::OutcomeUnknown { why: "the answer was lost".into() };
         a.provider.fail_next([lost]);
@@ -162,7 +162,7 @@ async fn q2_a_reply_that_is_never_answered_is_given_up_and_told_of() {
 async fn g3_a_send_in_flight_at_a_crash_follows_on_unknown() {
     for (on_unknown, resent) in [(OnUnknown::Resend, 1), (OnUnknown::Drop, 0)] {
         let mut bots = Bots::new();
-        let make = |bot| demo::flows(bot).on_unknown(on_unknown);
+        let make = |bot| demo::flows(bot).on_unknown_delivery(on_unknown);
         let a = bots.start(make).await;
         let b = bots.start(make).await;
         let mut events = b.bot.events();
@@ -194,7 +194,7 @@ async fn g3_replies_of_ten_thousand_chats_follow_on_unknown_after_a_crash() {
     };
     for is_there_before in [true, false] {
         let mut bots = Bots::new();
-        let make = |bot| demo::flows(bot).on_unknown(OnUnknown::Drop);
+        let make = |bot| demo::flows(bot).on_unknown_delivery(OnUnknown::Drop);
         let a = bots.start(make).await;
         a.provider.set_stalled(true);
         a.bot.store().commit(Authority::Nobody, (0..CHATS).map(reply).collect()).await.unwrap();
@@ -237,7 +237,7 @@ async fn g3_a_reply_that_nobody_can_have_sent_is_not_dropped() {
     let store = bots.hub.store(botmesh::group::MemoryHub::default_prefix());
     let reply = vec![Op::Send { chat: "x:ann".to_owned(), send }];
     botmesh::store::Store::commit(&store, Authority::Nobody, reply).await.unwrap();
-    let a = bots.start(|bot| demo::flows(bot).on_unknown(OnUnknown::Drop)).await;
+    let a = bots.start(|bot| demo::flows(bot).on_unknown_delivery(OnUnknown::Drop)).await;
     a.provider.user("ann").hears("hi").await;
     assert_eq!(figure(&a.bot, "sends_unknown", ""), 0);
 }
@@ -260,7 +260,7 @@ async fn g1_the_same_id_in_two_chats_is_two_messages_in_memory_too() {
 async fn g3_a_send_in_flight_as_a_lease_is_given_up_follows_on_unknown() {
     for (on_unknown, resent) in [(OnUnknown::Resend, 1), (OnUnknown::Drop, 0)] {
         let mut bots = Bots::new();
-        let make = |bot| demo::flows(bot).on_unknown(on_unknown);
+        let make = |bot| demo::flows(bot).on_unknown_delivery(on_unknown);
         let a = bots.start(make).await;
         let b = bots.start(make).await;
         a.provider.lose_next_answer();
@@ -286,8 +286,8 @@ async fn g3_a_send_in_flight_as_a_lease_is_given_up_follows_on_unknown() {
 async fn g3_a_send_cut_by_a_stop_follows_on_unknown() {
     for (on_unknown, resent) in [(OnUnknown::Resend, 1), (OnUnknown::Drop, 0)] {
         let mut bots = Bots::new();
-        let make = |bot| demo::flows(bot).on_unknown(on_unknown);
-        let a = bots.start_with(make, |set| set.settle(Duration::from_millis(200))).await;
+        let make = |bot| demo::flows(bot).on_unknown_delivery(on_unknown);
+        let a = bots.start_with(make, |set| set.step_timeout(Duration::from_millis(200))).await;
         let b = bots.start(make).await;
         let mut events = a.bot.events();
         a.provider.lose_next_answer();

@@ -46,7 +46,8 @@ async fn two_questions(_: At, c: &mut Convo<()>) -> Result<Next<At>> {
 }
 
 fn flows(bot: BotBuilder) -> BotBuilder {
-    let hasty = Flow::new(HASTY, step).persistent().timeout(10 * MINUTE).say_on_timeout("too late");
+    let hasty =
+        Flow::new(HASTY, step).persistent().timeout(10 * MINUTE).timeout_message("too late");
     bot.conversation(TALK, greet)
         .flow(Flow::new(KEPT, step).persistent())
         .flow(Flow::new(SHARED, step))

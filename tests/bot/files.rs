@@ -297,12 +297,16 @@ async fn o5_files_by_webhook_are_loaded_from_where_the_author_allows_it() {
     let nowhere = "is not loaded: allow it by .files_from(..) of hook";
     for (provider, file, wanted) in [
         (new(), "menus/menu.png", nowhere),
-        (new().files_from(&below).unwrap(), "menus/menu.png", "allow it by .files_from_inside(..)"),
-        (new().files_from_inside(&below).unwrap(), "menus/menu.png", "17578 bytes"),
-        (new().files_from_inside(&below).unwrap(), "menus/large.png", "more than 20000 bytes"),
-        (new().files_from_inside(&below).unwrap(), "menus/elsewhere.png", "status 303"),
-        (new().files_from_inside(&below).unwrap(), "menus/../secret.png", nowhere),
-        (new().files_from_inside(&below).unwrap(), "menus/none.png", "status 404"),
+        (
+            new().files_from(&below).unwrap(),
+            "menus/menu.png",
+            "allow it by .files_from_private(..)",
+        ),
+        (new().files_from_private(&below).unwrap(), "menus/menu.png", "17578 bytes"),
+        (new().files_from_private(&below).unwrap(), "menus/large.png", "more than 20000 bytes"),
+        (new().files_from_private(&below).unwrap(), "menus/elsewhere.png", "status 303"),
+        (new().files_from_private(&below).unwrap(), "menus/../secret.png", nowhere),
+        (new().files_from_private(&below).unwrap(), "menus/none.png", "status 404"),
     ] {
         let before = asked.load(Ordering::SeqCst);
         let bot = weighs(Bot::builder()).provider(provider).build().await.unwrap();

@@ -160,7 +160,7 @@ async fn c6_a_forwarded_checkpoint_ends_with_its_time_and_not_before_its_wait() 
     // A wait of its own that lasts longer keeps it longer.
     let patient = async |at: At, c: &mut Convo<Order>| match at {
         At::Item => {
-            c.state.item = c.ask("What?").within(20 * MIN).await?.unwrap_or_default();
+            c.state.item = c.ask("What?").timeout(20 * MIN).await?.unwrap_or_default();
             c.next()
         }
         At::Count => order(at, c).await,
@@ -384,7 +384,7 @@ async fn c7_each_fallback_does_what_it_says_however_the_replica_went_away() {
 #[tokio::test]
 async fn c7_a_note_cancels_like_the_conversation_would_have() {
     let make = |bot: BotBuilder| {
-        let talk = Flow::of_one_piece(TALK, talk).cancel_on("stop", "Stopped.");
+        let talk = Flow::from_fn(TALK, talk).cancel_on("stop", "Stopped.");
         bot.flow(talk).on("talk", async |ctx| Ok(ctx.enter(TALK, "the".to_owned()).await?))
     };
     let mut bots = Bots::new();

@@ -199,7 +199,7 @@ async fn g4_a_run_of_a_dead_replica_is_anothers() {
     gate.add_permits(2);
     pass(&bots, SECOND).await;
 
-    let late = Job::every("1m").id("late").within(SECOND * 2);
+    let late = Job::every("1m").id("late").timeout(SECOND * 2);
     let make = |bot: BotBuilder| bot.job(late, async |_| std::future::pending().await);
     let one = bots.start(make).await;
     let mut events = one.bot.events();

@@ -63,7 +63,7 @@ impl Long {
                 let run = hooks.fetch_add(1, Ordering::SeqCst) + 1;
                 ctx.set_text(format!("{text} ({run})"));
             }
-            Ok(Pass::On)
+            Ok(Pass::Continue)
         })
     }
 
@@ -107,7 +107,7 @@ fn set(durability: Durability, max_answer_bytes: usize) -> impl Fn(Coordination)
     move |coordination| {
         let flows = Flows::Forward;
         let handover = Handover { flows, max_answer_bytes, ..Handover::default() };
-        coordination.durability(durability).settle(Duration::from_secs(5)).handover(handover)
+        coordination.durability(durability).step_timeout(Duration::from_secs(5)).handover(handover)
     }
 }
 
@@ -477,7 +477,7 @@ async fn six(at: Six, c: &mut Convo<Vec<String>>) -> botmesh::bot::Result<botmes
     let question = QUESTIONS[at as usize];
     let answer = match at {
         Six::A | Six::E => c.ask(question).await?,
-        Six::B => c.ask(question).within(hour).await?.unwrap_or_default(),
+        Six::B => c.ask(question).timeout(hour).await?.unwrap_or_default(),
         Six::C => {
             let checked = c.ask(question).verify(async |_: &String| {
                 tokio::task::yield_now().await;

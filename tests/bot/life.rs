@@ -134,7 +134,7 @@ async fn q8_a_time_of_zero_is_refused_by_its_name() {
     let zero = std::time::Duration::ZERO;
     let store = MemoryHub::new().store(MemoryHub::default_prefix());
     let coordination = Coordination::new(store.coordinator(Default::default()));
-    let coordination = coordination.turn_wait(zero).settle(zero).stop_within(zero);
+    let coordination = coordination.turn_wait(zero).step_timeout(zero).shutdown_timeout(zero);
     let bot = demo::flows(Bot::builder()).provider(ScriptedProvider::new("x")).store(store);
     let built = bot.coordination(coordination).conversation_timeout(zero).build().await;
     let refused = built.unwrap_err().to_string();

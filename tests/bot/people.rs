@@ -18,7 +18,7 @@ fn echo(bot: BotBuilder) -> BotBuilder {
 async fn o9_people_are_let_in_kept_out_and_held_to_a_limit() {
     let mut bots = Bots::new();
     let minute = Duration::from_secs(60);
-    let everybody = Access::everybody().limit(3, minute).say_on_limit("Slowly.");
+    let everybody = Access::everybody().rate_limit(3, minute).rate_limit_message("Slowly.");
     let a = bots.start(|bot| echo(bot.access(everybody))).await;
     let (ann, bob) = (a.provider.user("ann"), a.provider.user("bob"));
     for text in ["1", "2", "3", "4", "5"] {
@@ -40,7 +40,7 @@ async fn o9_people_are_let_in_kept_out_and_held_to_a_limit() {
 #[tokio::test]
 async fn o9_a_private_bot_talks_to_those_it_knows() {
     let mut bots = Bots::new();
-    let access = || Access::only([ChatKey::new("x", "ann")]).say_on_refusal("This bot is private.");
+    let access = || Access::only([ChatKey::new("x", "ann")]).denied_message("This bot is private.");
     let a = bots.start(|bot| echo(bot.access(access()))).await;
     let b = bots.start(|bot| echo(bot.access(access()))).await;
     a.provider.user("ann").says("hi").await.hears("hi").await;
@@ -75,7 +75,7 @@ async fn booking(at: At, c: &mut Convo<String>) -> Result<Next<At>> {
 /// Customers, and staff who answer in a chat of their own.
 fn shop(bot: BotBuilder) -> BotBuilder {
     let staff = ChatKey::new("x", "staff");
-    bot.remember(5)
+    bot.keep_history(5)
         .flow(Flow::new(BOOKING, booking).persistent())
         .on("book", async |ctx| Ok(ctx.enter(BOOKING, String::new()).await?))
         .on(Route::words(["human"]).anywhere(), async |ctx| {

@@ -19,7 +19,7 @@ async fn order(at: At, c: &mut Convo<Vec<String>>) -> Result<Next<At>> {
             c.ask("Which?")
                 .choice(drinks)
                 .attempts(3)
-                .say_on_exhausted("Another time.")
+                .exhausted_message("Another time.")
                 .await?
                 .into()
         }

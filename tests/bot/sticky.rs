@@ -262,7 +262,7 @@ async fn b10_a_message_that_is_cut_ends_the_turn_and_not_what_waits() {
     let mut bots = Bots::new();
     let slow = Slow::new();
     let set = |c: Coordination| {
-        c.durability(Durability::Off).settle(Duration::from_secs(5)).sticky(Sticky::default())
+        c.durability(Durability::Off).step_timeout(Duration::from_secs(5)).sticky(Sticky::default())
     };
     let a = bots.start_with(|bot| slow.bot(bot), set).await;
     let ann = a.provider.user("ann");

@@ -50,7 +50,7 @@ fn bot(transport: &str, outside: &[String]) -> BotBuilder {
             let email = Email::new("email", "bot@shop.example").unwrap();
             let email = email.imap(local(imap).login("shop", "secret"), "INBOX").smtp(local(smtp));
             let email = email.from_the_beginning().probe_every(Duration::from_secs(2));
-            Bot::builder().provider(email.turns_max(1_000, Duration::from_secs(1)))
+            Bot::builder().provider(email.rate_limit(1_000, Duration::from_secs(1)))
         }
         _ => panic!("there is no transport {transport} with {outside:?}"),
     };

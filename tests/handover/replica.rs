@@ -89,7 +89,7 @@ steps! { enum Both { Questions } }
 /// Two questions in a step. In the second release the second one does not wait for long.
 async fn pair(patience: Duration, c: &mut Convo<()>) -> Result<Next<Both>> {
     let first = c.ask("first?").await?;
-    match c.ask("second?").within(patience).await? {
+    match c.ask("second?").timeout(patience).await? {
         Some(second) => c.say(format!("{first}+{second}")).await?,
         None => c.say(format!("{first} and no second")).await?,
     }
@@ -257,7 +257,7 @@ pub(crate) async fn run(role: Role) -> Result {
     let durability = if role.durable { Durability::On } else { Durability::Off };
     let coordination = Coordination::new(store.coordinator(lease))
         .durability(durability)
-        .settle(SETTLE)
+        .step_timeout(SETTLE)
         .handover(handover);
     let bot = flows(Bot::builder(), &role);
     let bot = routes(bot)

@@ -231,7 +231,8 @@ async fn g3_a_reply_that_is_inherited_without_a_connection_follows_on_unknown() 
         (RemoteStore::new(scene.group.as_group(), prefix), ScriptedProvider::new("x"));
     let lease = Duration::from_secs(60);
     let heir = store.coordinator(CoordinatorOptions { lease, ..CoordinatorOptions::default() });
-    let bot = Bot::builder().provider(provider.clone()).store(store).on_unknown(OnUnknown::Drop);
+    let bot =
+        Bot::builder().provider(provider.clone()).store(store).on_unknown_delivery(OnUnknown::Drop);
     let bot = bot.on(Route::Any, async |_| Ok(())).coordination(Coordination::new(heir.clone()));
     let bot = bot.build().await.unwrap();
     bot.start().await.unwrap();

@@ -298,15 +298,25 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
     }
 
     /// What is said where the [`attempts`](Ask::attempts) are used up.
-    pub fn say_on_exhausted(mut self, content: impl Into<Content>) -> Self {
+    pub fn exhausted_message(mut self, content: impl Into<Content>) -> Self {
         self.question.exhausted = Some(Box::new(content.into()));
         self
     }
 
+    #[doc(hidden)]
+    pub fn say_on_exhausted(self, content: impl Into<Content>) -> Self {
+        self.exhausted_message(content)
+    }
+
     /// Goes on with `None` where no answer comes within this time of being asked. Each time it is
     /// asked again the time begins anew; on another replica too, when that takes the chat.
-    pub fn within(self, time: Duration) -> Within<'c, S, T> {
+    pub fn timeout(self, time: Duration) -> Within<'c, S, T> {
         Within { ask: self, time }
+    }
+
+    #[doc(hidden)]
+    pub fn within(self, time: Duration) -> Within<'c, S, T> {
+        self.timeout(time)
     }
 }
 

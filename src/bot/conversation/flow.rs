@@ -105,12 +105,20 @@ impl<S: State> Flow<S> {
     ///
     /// It lives in the memory of one replica, since its stack cannot be stored. Where another
     /// replica takes the chat, the [`Handover`](crate::bot::handover::Handover)'s fallback decides.
-    pub fn of_one_piece<F>(id: FlowId<S>, dialogue: F) -> Self
+    pub fn from_fn<F>(id: FlowId<S>, dialogue: F) -> Self
     where
         F: Clone + AsyncFnOnce(&mut Convo<S>) -> Result + for<'a> Dialogue<'a, S>,
     {
         let code = Typed::new(Talk { dialogue, kinds: PhantomData::<fn(S)> });
         Self { code, plan: FlowOptions::new(id.name, true), state: PhantomData }
+    }
+
+    #[doc(hidden)]
+    pub fn of_one_piece<F>(id: FlowId<S>, dialogue: F) -> Self
+    where
+        F: Clone + AsyncFnOnce(&mut Convo<S>) -> Result + for<'a> Dialogue<'a, S>,
+    {
+        Self::from_fn(id, dialogue)
     }
 
     /// Its checkpoint is kept until it ends: any replica continues it, after any restart. Says
@@ -148,9 +156,15 @@ impl<S: State> Flow<S> {
 
     /// What is said when it ends for want of an answer; nothing by default.
     #[must_use]
-    pub fn say_on_timeout(mut self, text: impl Into<String>) -> Self {
+    pub fn timeout_message(mut self, text: impl Into<String>) -> Self {
         self.plan.timeout_text = Some(text.into());
         self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn say_on_timeout(self, text: impl Into<String>) -> Self {
+        self.timeout_message(text)
     }
 
     /// Raise it where the meaning of a step or of the state changed though their names did not:

@@ -39,23 +39,41 @@ impl Access {
     /// So many messages of one person within this time, as each replica counts them. What is more is not
     /// handled.
     #[must_use]
-    pub fn limit(mut self, messages: u32, within: Duration) -> Self {
-        self.limit = Some((messages, within));
+    pub fn rate_limit(mut self, messages: u32, period: Duration) -> Self {
+        self.limit = Some((messages, period));
         self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn limit(self, messages: u32, period: Duration) -> Self {
+        self.rate_limit(messages, period)
     }
 
     /// What people are told who may not talk to the bot; nothing by default.
     #[must_use]
-    pub fn say_on_refusal(mut self, content: impl Into<Content>) -> Self {
+    pub fn denied_message(mut self, content: impl Into<Content>) -> Self {
         self.on_refusal = Some(content.into());
         self
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn say_on_refusal(self, content: impl Into<Content>) -> Self {
+        self.denied_message(content)
+    }
+
     /// What people are told, once each time, who write more than the limit; nothing by default.
     #[must_use]
-    pub fn say_on_limit(mut self, content: impl Into<Content>) -> Self {
+    pub fn rate_limit_message(mut self, content: impl Into<Content>) -> Self {
         self.on_limit = Some(content.into());
         self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn say_on_limit(self, content: impl Into<Content>) -> Self {
+        self.rate_limit_message(content)
     }
 }
 

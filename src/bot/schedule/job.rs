@@ -99,9 +99,15 @@ impl Job {
     /// The longest a run may take; one that takes longer is cut and counts as failed. Without it a
     /// run may take as long as its replica lives.
     #[must_use]
-    pub fn within(mut self, within: Duration) -> Self {
-        self.within = Some(within);
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.within = Some(timeout);
         self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn within(self, timeout: Duration) -> Self {
+        self.timeout(timeout)
     }
 
     pub(crate) fn durable_id(&self) -> Option<&str> {

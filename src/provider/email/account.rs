@@ -165,13 +165,21 @@ impl Email {
         self
     }
 
-    /// How long a server may take for one answer (default 30 s for reading, 5 min for sending). For its
-    /// verdict on a mail that it has it may always take ten minutes: whoever asks again before that
-    /// sends a second copy.
+    /// Sets how long to wait for each response from the mail server. Defaults to 30 seconds for
+    /// IMAP and 5 minutes for SMTP.
+    ///
+    /// The response that accepts or rejects a fully transmitted email can always take up to 10
+    /// minutes, because an earlier retry could deliver a duplicate.
     #[must_use]
-    pub fn patience(mut self, patience: Duration) -> Self {
-        self.patience = Some(patience);
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.patience = Some(timeout);
         self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn patience(self, timeout: Duration) -> Self {
+        self.timeout(timeout)
     }
 
     /// The largest mail that is read, in bytes with all attachments (default 10 MiB). A larger one is
@@ -182,13 +190,22 @@ impl Email {
         self
     }
 
-    /// How many mails of one correspondent within how long make turns (default 10 in two minutes, by
-    /// when they arrived): more are taken for those of a program that answers replies, passed by and
-    /// told of as an error. In a day it is at most 100, or as many as this.
+    /// Limits each sender to `emails` emails per `period`, measured by arrival time. Defaults to
+    /// 10 emails in 2 minutes.
+    ///
+    /// The limit stops mail loops with auto-responders. Emails over the limit are skipped and
+    /// reported as errors. Each sender is also limited to 100 emails per day, or to `emails` if
+    /// that is higher.
     #[must_use]
-    pub fn turns_max(mut self, most: usize, within: Duration) -> Self {
-        self.bound = Bound { most, within };
+    pub fn rate_limit(mut self, emails: usize, period: Duration) -> Self {
+        self.bound = Bound { most: emails, within: period };
         self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn turns_max(self, emails: usize, period: Duration) -> Self {
+        self.rate_limit(emails, period)
     }
 
     /// The key of a correspondent.

@@ -24,7 +24,7 @@
 //! [`Email::ingest`], at any replica.
 //!
 //! What a program wrote makes no turn: bounces, lists, absence notes (RFC 3834). One that does not say so
-//! is stopped by [`Email::turns_max`]. Replies say that a program wrote them.
+//! is stopped by [`Email::rate_limit`]. Replies say that a program wrote them.
 
 pub(crate) mod account;
 pub(crate) mod automatic;

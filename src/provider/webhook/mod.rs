@@ -148,10 +148,16 @@ impl WebhookProvider {
         Ok(self)
     }
 
-    /// The same from an address that may be on this machine or in its network.
-    pub fn files_from_inside(mut self, url: &str) -> Result<Self, FilesFromError> {
+    /// Like [`files_from`](Self::files_from), but also allows `url` to resolve to a loopback or
+    /// private network address.
+    pub fn files_from_private(mut self, url: &str) -> Result<Self, FilesFromError> {
         self.files.allow(url, true)?;
         Ok(self)
+    }
+
+    #[doc(hidden)]
+    pub fn files_from_inside(self, url: &str) -> Result<Self, FilesFromError> {
+        self.files_from_private(url)
     }
 
     /// Replies are posted to this URL too, in order per chat, again until the answer is 2xx, which may

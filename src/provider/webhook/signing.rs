@@ -35,6 +35,12 @@ pub enum Signing {
 }
 
 impl Signing {
+    /// Expects the secret itself, instead of a signature, in the given header. GitLab does this
+    /// with `X-Gitlab-Token`.
+    pub fn token(header: impl Into<String>) -> Self {
+        Self::Shown(header.into())
+    }
+
     /// As it is written in a configuration file: a name, or a kind and its header (`base64 X-Line-Signature`).
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (kind, header) =

@@ -87,7 +87,7 @@ impl Sources {
             && !source.inside
             && !is_public(address)
         {
-            return Err(barred("it is no public address; allow it by .files_from_inside(..)"));
+            return Err(barred("it is no public address; allow it by .files_from_private(..)"));
         }
         fetch(source.inside, &url, bytes_max).await
     }

@@ -45,20 +45,28 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// With this time between two heartbeats.
-    pub fn of(beat: Duration) -> Self {
+    /// Derives all timeouts from the Raft heartbeat interval.
+    ///
+    /// The election timeout is 3 to 6 intervals, the connect timeout is 10 and the append timeout
+    /// is 20.
+    pub fn from_heartbeat_interval(interval: Duration) -> Self {
         Self {
-            heartbeat: beat,
-            election_min: beat * 3,
-            election_max: beat * 6,
-            append: beat * 20,
-            connect: beat * 10,
+            heartbeat: interval,
+            election_min: interval * 3,
+            election_max: interval * 6,
+            append: interval * 20,
+            connect: interval * 10,
         }
+    }
+
+    #[doc(hidden)]
+    pub fn of(interval: Duration) -> Self {
+        Self::from_heartbeat_interval(interval)
     }
 
     /// The default beat, slowed by `factor` (for slow disks).
     pub fn scaled(factor: u32) -> Self {
-        Self::of(Duration::from_millis(50) * factor.max(1))
+        Self::from_heartbeat_interval(Duration::from_millis(50) * factor.max(1))
     }
 
     /// The beat for a disk that takes so long for a sync: a vote costs one on either side, and an
