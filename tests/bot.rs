@@ -4,27 +4,7 @@
 #![allow(clippy::unwrap_used, unreachable_pub, reason = "a test panics on what it did not expect")]
 
 mod bot {
-    #[path = "../support/bot_api.rs"]
-    pub mod bot_api;
-    #[path = "../support/discord_api.rs"]
-    pub mod discord_api;
-    #[path = "../support/discord_rest.rs"]
-    mod discord_rest;
-    #[path = "../support/forms.rs"]
-    pub mod forms;
-    #[path = "../support/graph_api.rs"]
-    pub mod graph_api;
-    #[path = "../support/mail.rs"]
-    pub mod mail;
-    #[path = "../support/smtp.rs"]
-    pub mod smtp;
     pub mod support;
-    #[path = "../support/whatsapp_api.rs"]
-    pub mod whatsapp_api;
-    #[path = "../support/whatsapp_people.rs"]
-    pub mod whatsapp_people;
-    #[path = "../support/whatsapp_wire.rs"]
-    pub mod whatsapp_wire;
 
     mod conform;
     mod conversations;

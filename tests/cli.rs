@@ -3,8 +3,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
-
 mod cli {
     mod bench;
     mod chat;
@@ -23,13 +21,13 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use rand::RngExt;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use support::api::Api;
 use support::cluster::Arena;
 use support::demo::Demo;
+use support::ports::free_ports;
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -58,16 +56,9 @@ fn failure(output: &Output) -> (i32, String) {
     (output.status.code().expect("it ended by itself"), text)
 }
 
-/// First ports of two ranges that are free now, below those of outgoing connections.
+/// Reserves two ranges of ports and returns the first port of each.
 fn free_range(count: u16) -> (u16, u16) {
-    let free =
-        |base: u16| (base..base + count).all(|p| TcpListener::bind(("127.0.0.1", p)).is_ok());
-    loop {
-        let base = rand::rng().random_range(14_000..31_000);
-        if free(base) && free(base + 500) {
-            return (base, base + 500);
-        }
-    }
+    (free_ports(count), free_ports(count))
 }
 
 /// A running `botmesh up`.

@@ -5,8 +5,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -46,9 +44,9 @@ impl Client {
             Self::TypeScript if has("node") && has("tsc") => {
                 Some(("node", compiled(&clients.join("typescript/tests"))))
             }
-            Self::Python => skipped("python3 is missing"),
+            Self::Python => skipped("python3 is not installed"),
             Self::TypeScript => {
-                skipped("node or tsc is missing; Debian's node-typescript has both")
+                skipped("node or tsc is not installed; Debian's node-typescript has both")
             }
         }
     }

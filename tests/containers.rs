@@ -6,8 +6,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
-
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -44,11 +42,11 @@ fn works(program: &str, arguments: &[&str]) -> bool {
 /// What is missing, if anything is.
 fn missing() -> Option<&'static str> {
     match () {
-        () if !rustix::process::geteuid().is_root() => Some("root"),
-        () if !works("docker", &["info"]) => Some("a Docker engine"),
-        () if !works("docker-compose", &["version"]) => Some("docker-compose"),
+        () if !rustix::process::geteuid().is_root() => Some("needs root"),
+        () if !works("docker", &["info"]) => Some("needs a running Docker engine"),
+        () if !works("docker-compose", &["version"]) => Some("docker-compose is not installed"),
         () if lacking().is_empty() => None,
-        () if !works("debootstrap", &["--version"]) => Some("debootstrap"),
+        () if !works("debootstrap", &["--version"]) => Some("debootstrap is not installed"),
         () => None,
     }
 }
@@ -242,7 +240,7 @@ fn longest_stall(ends: &AtomicBool) -> Duration {
 async fn l5_behind_the_load_balancer_nobody_notices_a_killed_node_or_a_deploy() {
     if let Some(missing) = missing() {
         let test = "l5_behind_the_load_balancer_nobody_notices_a_killed_node_or_a_deploy";
-        eprintln!("SKIPPED {test}: there is no {missing}");
+        eprintln!("SKIPPED {test}: {missing}");
         return;
     }
     let _arena = Arena::enter().await;
@@ -273,7 +271,7 @@ async fn l5_behind_the_load_balancer_nobody_notices_a_killed_node_or_a_deploy() 
 async fn l5_containers_survive_a_kill_a_rolling_deploy_and_a_restart_of_all() {
     if let Some(missing) = missing() {
         let test = "l5_containers_survive_a_kill_a_rolling_deploy_and_a_restart_of_all";
-        eprintln!("SKIPPED {test}: there is no {missing}");
+        eprintln!("SKIPPED {test}: {missing}");
         return;
     }
     let _arena = Arena::enter().await;

@@ -11,28 +11,8 @@ use std::time::{Duration, Instant};
 use botmesh::provider::Secret;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use support::{bot_api, discord_api, graph_api, mail, smtp};
 
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
-#[path = "support/bot_api.rs"]
-mod bot_api;
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
-#[path = "support/discord_api.rs"]
-mod discord_api;
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
-#[path = "support/discord_rest.rs"]
-mod discord_rest;
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
-#[path = "support/forms.rs"]
-mod forms;
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
-#[path = "support/graph_api.rs"]
-mod graph_api;
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
-#[path = "support/mail.rs"]
-mod mail;
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
-#[path = "support/smtp.rs"]
-mod smtp;
 #[path = "examples/transports.rs"]
 mod transports;
 

@@ -2,7 +2,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
 mod members {
     mod apart;
     mod copies;
@@ -428,7 +427,7 @@ async fn case_o2_a_rolling_deploy_under_load_loses_doubles_and_reorders_nothing(
 #[tokio::test(flavor = "multi_thread")]
 async fn m5_a_group_of_the_release_is_upgraded_node_by_node_under_load() {
     let Some(released) = std::env::var_os("TEST_RELEASED_BINARY") else {
-        return eprintln!("SKIPPED: TEST_RELEASED_BINARY does not name the released program");
+        return eprintln!("SKIPPED: needs a released binary; cluster/release-check.sh runs it");
     };
     deploys_under_load(Options::nodes(3).program(released.into())).await;
 }

@@ -11,15 +11,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-#[path = "support/bot_api.rs"]
-#[allow(dead_code, reason = "the platform is the people's; much else of it is for other tests")]
-#[allow(unreachable_pub, reason = "a module of a test binary has nobody to be reachable for")]
-mod bot_api;
-#[path = "support/forms.rs"]
-#[allow(dead_code, reason = "the people send no files")]
-#[allow(unreachable_pub, reason = "a module of a test binary has nobody to be reachable for")]
-mod forms;
-mod support;
 mod nemesis {
     pub(crate) mod lives;
     pub(crate) mod load;

@@ -2,8 +2,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
-
 #[path = "remote/cut.rs"]
 mod cut;
 #[path = "remote/groups.rs"]

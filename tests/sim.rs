@@ -6,18 +6,10 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 #![allow(unreachable_pub, reason = "a module of a test binary has nobody to be reachable for")]
 
-#[path = "support/linearize.rs"]
-#[allow(dead_code, reason = "each test binary uses its own part of this module")]
-mod linearize;
 #[path = "sim/load.rs"]
 mod load;
-#[path = "support/models.rs"]
-#[allow(dead_code, reason = "each test binary uses its own part of this module")]
-mod models;
 #[path = "sim/storm.rs"]
 mod storm;
-#[path = "support/turnlog.rs"]
-mod turnlog;
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;

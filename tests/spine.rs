@@ -4,22 +4,14 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
-
 #[path = "spine/at_rest.rs"]
 mod at_rest;
 #[path = "spine/backup.rs"]
 mod backup;
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
-#[path = "support/bot_api.rs"]
-mod bot_api;
 #[path = "spine/deploy.rs"]
 mod deploy;
 #[path = "spine/edges.rs"]
 mod edges;
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
-#[path = "support/forms.rs"]
-mod forms;
 #[path = "spine/operate.rs"]
 mod operate;
 #[path = "spine/pieces.rs"]

@@ -8,11 +8,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -30,6 +27,7 @@ use tokio::sync::watch;
 use support::api::Api;
 use support::cluster::Arena;
 use support::demo::Demo;
+use support::ports::free_ports;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// How long a user waits for any one question. Far more than a lease and an election.
@@ -78,17 +76,6 @@ struct Up {
     public: u16,
 }
 
-/// First ports of two ranges that are free now.
-fn free_ranges() -> (u16, u16) {
-    let free = |base: u16| (base..base + 3).all(|p| TcpListener::bind(("127.0.0.1", p)).is_ok());
-    loop {
-        let base = rand::rng().random_range(14_000..31_000);
-        if free(base) && free(base + 500) {
-            return (base, base + 500);
-        }
-    }
-}
-
 impl Up {
     fn start(reply_url: &str) -> Self {
         // target/<profile>/deps/users-… → target/<profile>/examples/survey
@@ -97,7 +84,7 @@ impl Up {
         let root =
             tempfile::Builder::new().prefix("users-").tempdir_in(env!("CARGO_TARGET_TMPDIR"));
         let root = root.unwrap();
-        let (public, cluster) = free_ranges();
+        let (public, cluster) = (free_ports(3), free_ports(3));
         let mut child = Command::new(&survey)
             .args(["up", "--lease", "3s", "--reply-url", reply_url])
             .arg("--dir")

@@ -5,20 +5,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod support;
-
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
-#[path = "support/bot_api.rs"]
-mod bot_api;
 #[path = "webchat/console.rs"]
 mod console;
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests, which use all of it")]
-#[path = "support/forms.rs"]
-mod forms;
 #[path = "webchat/mounted.rs"]
 mod mounted;
 
-use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -43,7 +34,7 @@ struct Driver {
 impl Driver {
     /// Starts it; `None` where it is not installed.
     async fn start(test: &str) -> Option<Self> {
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = support::ports::free_ports(1);
         let started = Command::new("chromedriver")
             .arg(format!("--port={port}"))
             .stdin(Stdio::null())

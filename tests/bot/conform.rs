@@ -10,9 +10,9 @@ use botmesh::provider::{Secret, WebhookRequest, conformance};
 use botmesh::testing::ScriptedProvider;
 use serde_json::{Value, json};
 
-use super::bot_api::{BotApi, TOKEN, message};
-use super::discord_api::{self, DiscordApi};
-use super::mail::{Dovecot, have};
+use support::bot_api::{BotApi, TOKEN, message};
+use support::discord_api::{self, DiscordApi};
+use support::mail::{Dovecot, have};
 
 fn request(header: Option<(&str, &str)>, body: &Value) -> WebhookRequest {
     WebhookRequest {

@@ -19,8 +19,8 @@ use twilight_gateway::{
     ConfigBuilder, Event as Heard, EventTypeFlags, Intents, Session, Shard, ShardId, StreamExt,
 };
 
-use super::discord_api::{Budget, DiscordApi, TOKEN, channel, message};
 use super::support::{PAST_LEASE, PATIENCE, next_event, until};
+use support::discord_api::{Budget, DiscordApi, TOKEN, channel, message};
 
 pub(super) struct Replica {
     pub(super) bot: Bot,

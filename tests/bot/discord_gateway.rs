@@ -18,8 +18,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::discord::{discord, listens, start};
-use super::discord_api::{DiscordApi, channel};
 use super::support::{PATIENCE, until};
+use support::discord_api::{DiscordApi, channel};
 
 /// What was taken, and what is to be told of besides.
 struct Journal {

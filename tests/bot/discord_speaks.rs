@@ -16,8 +16,8 @@ use twilight_model::http::interaction::{InteractionResponse, InteractionResponse
 use twilight_model::id::Id;
 
 use super::discord::{discord, echo, kill, listens, passing, start};
-use super::discord_api::{BOT, DiscordApi, TOKEN, channel, user};
 use super::support::{PATIENCE, next_event, until};
+use support::discord_api::{BOT, DiscordApi, TOKEN, channel, user};
 
 #[tokio::test]
 async fn d4_an_independent_client_talks_to_the_fake_discord() {

@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::Notify;
 
-use super::mail::{Aiosmtpd, Dovecot, Relay, have, until};
-use super::smtp::{Fault, Smtp, field, mail, text};
 use super::support::PAST_LEASE;
+use support::mail::{Aiosmtpd, Dovecot, Relay, have, until};
+use support::smtp::{Fault, Smtp, field, mail, text};
 
 const ANN: &str = "ann@a.example";
 
@@ -271,7 +271,7 @@ async fn case_w20_mail_is_neither_skipped_nor_answered_twice_wherever_its_reader
     // Between commit and reply: the cursor is past it, and it is in the journal.
     let c = start(&hub, provider(), echo).await;
     dovecot.deliver(mail(ANN, "2@a.example", "s", "slow"));
-    tokio::time::timeout(super::mail::PATIENCE, at_work.notified()).await.expect("it is at work");
+    tokio::time::timeout(support::mail::PATIENCE, at_work.notified()).await.expect("it is at work");
     b.coordinator.crash();
     past_lease(&clock).await;
     until("another answers", || smtp.texts(ANN).len() == 2).await;
@@ -482,7 +482,7 @@ async fn d4_tls_is_asked_for_and_kept_to() {
         let hub = MemoryHub::new();
         let provider = reading(server.login("shop", "secret")).smtp(smtp.server());
         let a = start(&hub, provider, echo).await;
-        tokio::time::timeout(super::mail::PATIENCE, a.bot.ready()).await.expect("it gets in");
+        tokio::time::timeout(support::mail::PATIENCE, a.bot.ready()).await.expect("it gets in");
         dovecot.deliver(mail(ANN, &format!("{n}@a.example"), "s", &n.to_string()));
         until("it is answered", || smtp.texts(ANN).last() == Some(&format!("echo: {n}"))).await;
         a.bot.stop().await.unwrap();
@@ -529,7 +529,7 @@ async fn d4_a_send_by_smtp_is_made_again_where_that_is_safe() {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         };
-        tokio::time::timeout(super::mail::PATIENCE, sent).await.expect("they go out");
+        tokio::time::timeout(support::mail::PATIENCE, sent).await.expect("they go out");
     };
     // "Later", a connection that ends too early: the order is kept, and nothing comes twice.
     smtp.fail_next(Fault::Rcpt("450 4.2.0 greylisted, come again"));

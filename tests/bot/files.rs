@@ -19,14 +19,14 @@ use botmesh::testing::MemoryHub;
 use botmesh::types::ChatKey;
 use serde_json::{Value, json};
 
-use super::bot_api::{BotApi, TOKEN, message};
 use super::discord::{discord, listens};
-use super::discord_api::{DiscordApi, channel};
-use super::forms::Posted;
-use super::graph_api::GraphApi;
 use super::meta::{ACCOUNT, change, envelope, post, secret, start, whatsapp};
-use super::smtp::Smtp;
 use super::support::{Bots, until};
+use support::bot_api::{BotApi, TOKEN, message};
+use support::discord_api::{DiscordApi, channel};
+use support::forms::Posted;
+use support::graph_api::GraphApi;
+use support::smtp::Smtp;
 
 const MENU: &[u8; 17_578] = include_bytes!("../../src/cli/menu.png");
 

@@ -9,12 +9,12 @@ use botmesh::types::ChatKey;
 use botmesh::{Bot, Content};
 use serde_json::{Value, json};
 
-use super::bot_api::{BotApi, TOKEN};
 use super::discord::{discord, listens};
-use super::discord_api::{DiscordApi, channel};
-use super::graph_api::GraphApi;
 use super::meta::{ACCOUNT, change, envelope, message, post, secret, whatsapp};
 use super::support::until;
+use support::bot_api::{BotApi, TOKEN};
+use support::discord_api::{DiscordApi, channel};
+use support::graph_api::GraphApi;
 
 /// Makes every gesture; then changes what it said.
 fn gesturing(bot: BotBuilder) -> BotBuilder {

@@ -14,12 +14,12 @@ use botmesh::types::ChatKey;
 use botmesh::{Content, markup};
 use serde_json::{Value, json};
 
-use super::bot_api::{BotApi, TOKEN};
 use super::discord::{discord, listens};
-use super::discord_api::{DiscordApi, channel};
-use super::graph_api::GraphApi;
 use super::meta::{ACCOUNT, change, envelope, message, post, secret, start, whatsapp};
 use super::support::{Bots, until};
+use support::bot_api::{BotApi, TOKEN};
+use support::discord_api::{DiscordApi, channel};
+use support::graph_api::GraphApi;
 
 fn nothing(bot: BotBuilder) -> BotBuilder {
     bot.on(Route::Any, async |_| Ok(()))
@@ -355,7 +355,7 @@ pub fn assert_all_as_text(texts: &[String]) {
 
 #[tokio::test]
 async fn o2_a_mail_shows_each_kind_as_text() {
-    let (hub, smtp) = (MemoryHub::new(), super::smtp::Smtp::start().await);
+    let (hub, smtp) = (MemoryHub::new(), support::smtp::Smtp::start().await);
     let a = super::email::start(&hub, super::email::email().smtp(smtp.server()), nothing).await;
     for (n, content) in everything().into_iter().enumerate() {
         a.bot.handle().post(&ChatKey::new("mail", "ann@a.example"), content).await.unwrap();

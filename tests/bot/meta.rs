@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use super::graph_api::GraphApi;
 use super::support::{next_event, until};
+use support::graph_api::GraphApi;
 
 pub(super) const ACCOUNT: &str = "1055";
 

@@ -9,10 +9,10 @@ use std::io::{BufRead, BufReader, Write};
 use botmesh::testing::MemoryHub;
 use serde_json::{Value, json};
 
-use super::graph_api::GraphApi;
 use super::meta::{
     ACCOUNT, Taken, change, envelope, message, noting, post_bytes, secret, start, status, whatsapp,
 };
+use support::graph_api::GraphApi;
 
 /// Python with pywa, where `.ci/run` put it.
 fn python() -> Option<PathBuf> {
@@ -62,7 +62,7 @@ impl Client {
 #[tokio::test(flavor = "multi_thread")]
 async fn d4_another_client_finds_the_graph_api_and_what_it_posts_as_it_expects() {
     let Some(python) = python() else {
-        println!("SKIPPED: no pywa in target/pywa; `.ci/run` puts it there");
+        println!("SKIPPED: pywa is not installed");
         return;
     };
     let (hub, graph, taken) = (MemoryHub::new(), GraphApi::start().await, Taken::default());

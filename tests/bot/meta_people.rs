@@ -13,11 +13,11 @@ use botmesh::types::{ChatKey, Message};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::graph_api::GraphApi;
 use super::meta::{
     ACCOUNT, Taken, change, envelope, message, noting, post, secret, start, whatsapp,
 };
 use super::support::until;
+use support::graph_api::GraphApi;
 
 #[tokio::test]
 async fn d4_a_user_without_a_number_is_answered_by_id() {

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::email::{email, hand_in, start};
-use super::mail::until;
-use super::smtp::mail;
+use support::mail::until;
+use support::smtp::mail;
 
 const ANN: &str = "ann@a.example";
 

@@ -11,14 +11,14 @@ use botmesh::testing::{CoordinatorOptions, MemoryHub};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::bot_api::{BotApi, TOKEN, message};
 use super::discord::{discord, listens};
-use super::discord_api::{DiscordApi, channel};
 use super::email::{email, hand_in};
-use super::graph_api::GraphApi;
 use super::meta::{Taken, change, envelope, noting, post, secret, whatsapp};
-use super::smtp::{Fault, Smtp, mail};
 use super::support::{next_event, until};
+use support::bot_api::{BotApi, TOKEN, message};
+use support::discord_api::{DiscordApi, channel};
+use support::graph_api::GraphApi;
+use support::smtp::{Fault, Smtp, mail};
 
 async fn start(provider: impl Provider, make: impl FnOnce(BotBuilder) -> BotBuilder) -> Bot {
     let store = MemoryHub::new().store(MemoryHub::default_prefix());

@@ -19,10 +19,10 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use super::email::{email, hand_in};
-use super::graph_api::GraphApi;
 use super::meta;
-use super::smtp::{Fault, Smtp, mail};
 use super::support::{Bots, next_event, until};
+use support::graph_api::GraphApi;
+use support::smtp::{Fault, Smtp, mail};
 
 const LEASES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(15)];
 

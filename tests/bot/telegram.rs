@@ -19,8 +19,8 @@ use teloxide_core::Bot as Client;
 use teloxide_core::prelude::Requester;
 use tokio::sync::{Notify, Semaphore};
 
-use super::bot_api::{BotApi, TOKEN, message};
 use super::support::{PAST_LEASE, PATIENCE, next_event, until};
+use support::bot_api::{BotApi, TOKEN, message};
 
 struct Replica {
     bot: Bot,

@@ -20,8 +20,8 @@ use whatsapp_rust::traits::{DeviceStore, SignalStore};
 use whatsapp_rust::wacore::store::Device;
 
 use super::support::{PAST_LEASE, next_event};
-use super::whatsapp_api::{ACCOUNT, WhatsAppApi};
-use super::whatsapp_people::{handed_over, picture, reaction, text};
+use support::whatsapp_api::{ACCOUNT, WhatsAppApi};
+use support::whatsapp_people::{handed_over, picture, reaction, text};
 
 /// Longer than anything here takes on a loaded machine: a login makes keys and asks a dozen things.
 pub const LONG: Duration = Duration::from_secs(60);

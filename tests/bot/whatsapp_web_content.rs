@@ -11,8 +11,8 @@ use whatsapp_rust::wacore::upload::encrypt_media;
 use whatsapp_rust::waproto::whatsapp as wa;
 
 use super::messages::{assert_all_as_text, everything};
-use super::whatsapp_api::WhatsAppApi;
 use super::whatsapp_web::{Steps, eventually, hears, linked, start, whatsapp};
+use support::whatsapp_api::WhatsAppApi;
 
 const ANN: &str = "15550001";
 

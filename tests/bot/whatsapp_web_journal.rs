@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::whatsapp_api::WhatsAppApi;
-use super::whatsapp_people::text;
 use super::whatsapp_web::{Steps, eventually, linked, whatsapp};
+use support::whatsapp_api::WhatsAppApi;
+use support::whatsapp_people::text;
 
 /// What was taken and what is kept.
 #[derive(Default)]

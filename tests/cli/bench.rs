@@ -7,8 +7,8 @@ use std::process::Output;
 
 use serde_json::Value;
 
-use crate::support::cluster::Arena;
 use crate::{ask, failure};
+use support::cluster::Arena;
 
 /// A measurement that was made.
 struct Made {

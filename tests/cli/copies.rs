@@ -5,8 +5,8 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::support::cluster::Arena;
 use crate::{Up, ask, failure, free_range};
+use support::cluster::Arena;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn report_p24_up_on_a_copy_ends_and_says_that_it_is_one() {

@@ -4,8 +4,8 @@ use std::fs;
 
 use rustix::process::Signal;
 
-use crate::support::cluster::Arena;
 use crate::{Up, ask, botmesh, program, signal_pid, wait_until};
+use support::cluster::Arena;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn report_p23_nodes_are_started_again_though_their_programs_folder_is_gone() {

@@ -10,9 +10,9 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::cluster::{Cluster, Options, free_address};
-use crate::support::demo::Demo;
 use crate::{botmesh, failure};
+use support::cluster::{Cluster, Options, free_address};
+use support::demo::Demo;
 
 fn shipped(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster").join(name)
@@ -90,7 +90,7 @@ fn l5_the_systemd_unit_is_valid_and_narrow_and_its_settings_are_taken() {
     fs::write(&here, unit.replace("/usr/local/bin/botmesh", program)).unwrap();
     let here = here.to_str().unwrap();
     let Some((valid, said)) = says("systemd-analyze", &["verify", "--man=no", here]) else {
-        return eprintln!("SKIPPED the unit's check: there is no systemd-analyze");
+        return eprintln!("SKIPPED: systemd-analyze is not installed");
     };
     assert!(valid && !said.contains("botmesh.service"), "{said}");
     let offline = ["security", "--offline=true", "--threshold=20", "--no-pager", here];
@@ -102,7 +102,7 @@ fn l5_the_systemd_unit_is_valid_and_narrow_and_its_settings_are_taken() {
 async fn l5_a_node_makes_no_system_call_that_the_systemd_unit_forbids() {
     let unit = fs::read_to_string(shipped("botmesh.service")).unwrap();
     let (Some(allowed), Some(_)) = (allowed(&unit), says("strace", &["--version"])) else {
-        return eprintln!("SKIPPED: there is no systemd-analyze or no strace");
+        return eprintln!("SKIPPED: systemd-analyze or strace is not installed");
     };
     let mut cluster = Cluster::start(Options::nodes(1)).await;
     cluster.nodes[0].kill();
@@ -164,9 +164,7 @@ fn schemas() -> Option<PathBuf> {
 #[tokio::test(flavor = "multi_thread")]
 async fn l5_the_kubernetes_file_has_known_fields_real_probes_and_a_drain_that_works() {
     let Some(python) = schemas() else {
-        return println!(
-            "SKIPPED: no kubernetes_validate in target/kubernetes_validate; `.ci/run` puts it there"
-        );
+        return println!("SKIPPED: kubernetes_validate is not installed");
     };
     let (python, file) = (python.to_str().unwrap(), shipped("kubernetes.yaml"));
     let file = file.to_str().unwrap();

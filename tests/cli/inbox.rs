@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use botmesh::machine::LEVEL;
 
-use crate::support::cluster::{Arena, example};
 use crate::{SOON, Up, program, wait_until};
+use support::cluster::{Arena, example};
 
 /// How long the whole group may take to be rid of a message that ends its processes.
 const WELL_AGAIN: Duration = Duration::from_secs(60);

@@ -13,9 +13,9 @@ use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::api::{Api, Request};
-use crate::support::cluster::Arena;
 use crate::{SOON, Up, alive, ask, botmesh, failure, free_range, signal_pid, wait_until};
+use support::api::{Api, Request};
+use support::cluster::Arena;
 
 /// Far below the lease of a minute, and enough for a busy machine.
 const AT_ONCE: Duration = Duration::from_secs(20);

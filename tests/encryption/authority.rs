@@ -8,8 +8,8 @@ use rcgen::{
     KeyPair, date_time_ymd,
 };
 
-use crate::support::cluster::{Cluster, Options};
 use crate::{ask, status, wait_until};
+use support::cluster::{Cluster, Options};
 
 /// An authority, and the files it makes.
 pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);

@@ -7,9 +7,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use crate::support::cluster::{Arena, Cluster};
-use crate::support::demo::Demo;
 use crate::{PATIENCE, group, wait_until};
+use support::cluster::{Arena, Cluster};
+use support::demo::Demo;
 
 /// Passes connections on and keeps all that was said on them.
 struct Recorder {

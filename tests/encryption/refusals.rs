@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::cluster::Cluster;
 use crate::{ask, group, status, wait_until};
+use support::cluster::Cluster;
 
 /// What curl gets of a node: the status, and the body.
 fn curl(url: &str, flags: &[&str]) -> Option<(String, String)> {
@@ -76,7 +76,7 @@ async fn k5_where_tls_is_required_plain_connections_get_its_health_and_the_conso
     let url = format!("https://{address}/cluster/status");
     let asked = ["--cacert", &ca, "-H", &bearer];
     let Some((status, body)) = curl(&url, &asked) else {
-        return println!("SKIPPED: there is no curl");
+        return println!("SKIPPED: curl is not installed");
     };
     assert!(status == "403" && body.contains("certificate_required"), "{status} {body}");
     let asked = ["--cacert", &ca, "--cert", &cert, "--key", &key, "-H", &bearer];

@@ -14,12 +14,10 @@ use botmesh::provider::email::{Email, Server};
 use botmesh::provider::telegram::Telegram;
 use rustix::process::Signal;
 
-use super::{bot_api, discord_api, mail, smtp, until};
+use support::member::Member;
+use support::{bot_api, discord_api, mail, smtp};
 
-#[path = "../support/member.rs"]
-mod member;
-
-use member::Member;
+use super::until;
 
 /// What the process below is to be: a [`Member`], and how its provider is reached.
 const ROLE: &str = "TEST_TRANSPORT";

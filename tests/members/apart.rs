@@ -8,11 +8,11 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::PATIENCE;
-use crate::support::api::Outcome;
-use crate::support::cluster::{Arena, Cluster, Options};
-use crate::support::demo::Demo;
-use crate::support::links::{Link, Links};
-use crate::support::session::Prefix;
+use support::api::Outcome;
+use support::cluster::{Arena, Cluster, Options};
+use support::demo::Demo;
+use support::links::{Link, Links};
+use support::session::Prefix;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -235,7 +235,7 @@ async fn case_c11_a_clock_that_jumps_by_an_hour_ends_no_lease_and_extends_none()
     const LEASE: Duration = Duration::from_secs(6);
     const HOUR: i64 = 3_600;
     if !Path::new(FAKETIME).exists() {
-        eprintln!("SKIPPED case_c11: there is no {FAKETIME}");
+        eprintln!("SKIPPED: {FAKETIME} is not installed");
         return;
     }
     let arena = Arena::enter().await;

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use botmesh::raft::DataDir;
 use serde_json::json;
 
-use crate::support::api::Outcome;
-use crate::support::cluster::{Cluster, Options, free_address};
-use crate::support::session::Prefix;
 use crate::{PATIENCE, until};
+use support::api::Outcome;
+use support::cluster::{Cluster, Options, free_address};
+use support::session::Prefix;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// What a node ends with whose data directory cannot be used.

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::support::cluster::{Cluster, Options};
-use crate::support::session::Prefix;
+use support::cluster::{Cluster, Options};
+use support::session::Prefix;
 
 /// A leader's lease; behind it comes an election timeout of half of that at the least.
 const LEASE: Duration = Duration::from_millis(300);

@@ -11,9 +11,9 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::SECOND;
-use crate::support::api::Outcome;
-use crate::support::cluster::{Cluster, Options};
-use crate::support::session::Prefix;
+use support::api::Outcome;
+use support::cluster::{Cluster, Options};
+use support::session::Prefix;
 
 /// The states are marked every ten seconds.
 const MARKED: Duration = Duration::from_secs(10);

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::cluster::{Cluster, Options};
-use crate::support::session::Prefix;
 use crate::{PATIENCE, SECOND};
+use support::cluster::{Cluster, Options};
+use support::session::Prefix;
 
 /// Waits until the status of a node is as wanted.
 async fn seen(cluster: &Cluster, at: usize, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {

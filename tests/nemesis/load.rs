@@ -10,12 +10,12 @@ use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 
 use super::platform;
-use crate::bot_api::BotApi;
-use crate::support::api::Api;
-use crate::support::demo::Demo;
-use crate::support::histories::History;
-use crate::support::talk::Chat;
-use crate::support::workload::Size;
+use support::api::Api;
+use support::bot_api::BotApi;
+use support::demo::Demo;
+use support::histories::History;
+use support::talk::Chat;
+use support::workload::Size;
 
 /// Longest wait of a user for an answer, and of a ticket for its grant.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(240);

@@ -10,9 +10,9 @@ use tokio::task::JoinSet;
 
 use super::load::{Doors, Load, PATIENCE};
 use super::strike::busy;
-use crate::support::cluster::{Cluster, Options};
-use crate::support::demo::Demo;
-use crate::support::pages::{Pages, many_descriptors};
+use support::cluster::{Cluster, Options};
+use support::demo::Demo;
+use support::pages::{Pages, many_descriptors};
 
 /// How many messages are posted at once: more than a node takes at a time.
 const FLOOD: usize = 3_000;

@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use serde_json::json;
 
 use super::load::{PATIENCE, Seen};
-use crate::bot_api::{BotApi, TOKEN};
+use support::bot_api::{BotApi, TOKEN};
 
 /// The settings that connect a node to the platform.
 pub(crate) fn settings(api: &BotApi) -> String {

@@ -11,13 +11,13 @@ use serde_json::json;
 use super::lives::FAKETIME;
 use super::plan::{ALL, Fault, Kind};
 use super::platform;
-use crate::bot_api::BotApi;
-use crate::support::cluster::{Arena, Cluster, Options};
-use crate::support::demo::Demo;
-use crate::support::disks::{SmallDisk, Tampering};
-use crate::support::links::{Link, Links};
-use crate::support::pages::Pages;
-use crate::support::talk::Chat;
+use support::bot_api::BotApi;
+use support::cluster::{Arena, Cluster, Options};
+use support::demo::Demo;
+use support::disks::{SmallDisk, Tampering};
+use support::links::{Link, Links};
+use support::pages::Pages;
+use support::talk::Chat;
 
 /// The lease of the nodes' own sessions.
 pub(crate) const LEASE: Duration = Duration::from_secs(2);
@@ -72,7 +72,7 @@ impl Nemesis {
         }
         if !PathBuf::from(FAKETIME).exists() {
             for kind in [Kind::ClockJump, Kind::ClocksForward] {
-                impossible.push((kind, format!("there is no {FAKETIME}")));
+                impossible.push((kind, format!("{FAKETIME} is not installed")));
             }
         }
         let mut platform = None;

@@ -53,7 +53,7 @@ async fn m5_a_node_that_knows_no_kept_connection_gets_entries_as_requests() {
 
 /// Passes so many bytes of each connection, and then resets it, in the middle of whatever is said.
 async fn brittle(to: SocketAddr, bytes_max: usize, broken: Arc<AtomicU64>) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(support::ports::free_address()).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
         while let Ok((mut near, _)) = listener.accept().await {
@@ -92,7 +92,7 @@ async fn b8_connections_that_break_within_a_message_lose_and_double_nothing() {
     let broken = Arc::new(AtomicU64::new(0));
     let mut nodes: Vec<Running> = Vec::new();
     for name in ["n1", "n2", "n3"] {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind(support::ports::free_address()).await.unwrap();
         let address = brittle(listener.local_addr().unwrap(), 30_011, broken.clone()).await;
         let start = match nodes.first() {
             None => Start::Bootstrap,

@@ -63,7 +63,7 @@ async fn l7_a_backup_holds_all_that_was_acknowledged_before_it_was_asked_for() {
 
     let file = lab.dir("group.backup");
     std::fs::write(&file, backup.await.unwrap()).unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(support::ports::free_address()).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     restore(&file, &lab.dir("n9"), ("n9", &address)).await.unwrap();
     let restored = lab.start_on(listener, "n9", Start::Member).await.unwrap();

@@ -30,7 +30,7 @@ struct SlowLink {
 
 impl SlowLink {
     async fn open(to: SocketAddr) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind(support::ports::free_address()).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let link = Self { address, to: Arc::new(Mutex::new(to)) };
         let to = link.to.clone();
@@ -101,7 +101,7 @@ async fn case_r17_a_node_far_behind_a_slow_link_converges_and_elects_nobody() {
     let lab = Lab::new().with_timing(Timing::scaled(10));
     let limits = NodeLimits::snapshots_every((entries / 6).min(50_000));
     let start = async |name: &str, start: Start, link: Option<&SlowLink>| {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind(support::ports::free_address()).await.unwrap();
         let at = listener.local_addr().unwrap();
         let address = match link {
             Some(link) => {

@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use super::cluster::*;
 
 async fn start(lab: &Lab, name: &str, start: Start, machine: Limits) -> Running {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(support::ports::free_address()).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let options = NodeOptions { machine, ..lab.options(name, &address, start) };
     lab.serve(listener, options).await.unwrap()

@@ -94,7 +94,7 @@ impl Lab {
 
     /// Starts a node on a listener of its own.
     pub(crate) async fn start(&self, name: &str, start: Start) -> Running {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind(support::ports::free_address()).await.unwrap();
         self.start_on(listener, name, start).await.unwrap()
     }
 
@@ -148,7 +148,7 @@ impl Lab {
     ) -> Vec<Running> {
         let mut nodes: Vec<Running> = Vec::new();
         for number in 0..3 {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let listener = TcpListener::bind(support::ports::free_address()).await.unwrap();
             let address = listener.local_addr().unwrap().to_string();
             let start = match nodes.first() {
                 None => Start::Bootstrap,

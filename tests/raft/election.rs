@@ -164,7 +164,7 @@ impl Linked {
     async fn three(lab: &Lab) -> Self {
         let mut listeners = Vec::new();
         for _ in 0..3 {
-            listeners.push(TcpListener::bind("127.0.0.1:0").await.unwrap());
+            listeners.push(TcpListener::bind(support::ports::free_address()).await.unwrap());
         }
         let own: Vec<SocketAddr> =
             listeners.iter().map(|listener| listener.local_addr().unwrap()).collect();
@@ -258,7 +258,7 @@ async fn e6_a_leader_that_answers_as_another_process_is_replaced() {
     let died = Instant::now();
     group.nodes.remove(leader).crash().await;
     // The links still take connections, so nothing is refused, and lead to the next process.
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(support::ports::free_address()).await.unwrap();
     let to = listener.local_addr().unwrap();
     for from in (0..3).filter(|from| *from != leader) {
         *group.links[&(from, leader)].to.lock() = to;

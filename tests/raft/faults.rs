@@ -163,7 +163,7 @@ async fn case_c16_an_idle_group_only_beats() {
 
 /// Starts a node that has these limits.
 async fn start_within(lab: &Lab, limits: NodeLimits, name: &str, start: Start) -> Running {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(support::ports::free_address()).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let options = NodeOptions { limits, ..lab.options(name, &address, start) };
     lab.serve(listener, options).await.unwrap()
@@ -318,7 +318,7 @@ impl Clock for Jumping {
 async fn f1_a_row_outlives_an_hour_that_only_the_leaders_clock_saw() {
     let lab = Lab::new();
     let clock = Arc::new(Jumping::default());
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(support::ports::free_address()).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let options = lab.options("n1", &address, Start::Bootstrap);
     let first = lab.serve(listener, NodeOptions { clock: clock.clone(), ..options }).await.unwrap();

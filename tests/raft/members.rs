@@ -11,7 +11,7 @@ use super::cluster::*;
 async fn listeners() -> (Vec<TcpListener>, Vec<String>) {
     let mut listeners = Vec::new();
     for _ in 0..3 {
-        listeners.push(TcpListener::bind("127.0.0.1:0").await.unwrap());
+        listeners.push(TcpListener::bind(support::ports::free_address()).await.unwrap());
     }
     let addresses =
         listeners.iter().map(|one| one.local_addr().unwrap().to_string()).collect::<Vec<_>>();
@@ -444,7 +444,7 @@ async fn m4_a_state_that_was_half_set_aside_is_set_aside_at_the_next_opening() {
     // It comes as far as the log.
     std::fs::create_dir(dir.join("aside-2")).unwrap();
     std::fs::write(dir.join("aside-2/log"), b"in the way").unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(support::ports::free_address()).await.unwrap();
     let error = lab.start_on(listener, "n3", Start::Member).await.err().unwrap();
     assert!(matches!(error, NodeError::Open(OpenError::Io { .. })), "{error}");
     assert!(!dir.join("identity").exists() && dir.join("log").exists());

@@ -15,7 +15,7 @@ use super::cluster::*;
 const OLD: u32 = 1;
 
 async fn start(lab: &Lab, name: &str, start: Start, command_level: u32) -> Running {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(support::ports::free_address()).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let options = NodeOptions { command_level, ..lab.options(name, &address, start) };
     lab.serve(listener, options).await.unwrap()
@@ -26,7 +26,7 @@ async fn start(lab: &Lab, name: &str, start: Start, command_level: u32) -> Runni
 async fn stop_behind_a_snapshot(lab: &Lab, name: &str, by: &Running, member: Running) {
     let (applied, dir) = (member.status().applied, member.dir.clone());
     member.stop().await;
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(support::ports::free_address()).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let limits = NodeLimits::snapshots_every(5);
     let options = NodeOptions { limits, ..lab.options(name, &address, Start::Member) };
@@ -162,7 +162,7 @@ async fn case_r19_an_unknown_committed_entry_halts_and_is_never_passed_over() {
     old.crash().await;
 
     // Started again as it was, it halts again, and is not taken for damaged.
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(support::ports::free_address()).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let options = NodeOptions { command_level: OLD, ..lab.options("n3", &address, Start::Member) };
     match lab.serve(listener, options).await {

@@ -22,10 +22,10 @@ use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::support::api::Api;
-use crate::support::cluster::{Arena, Cluster, Options};
-use crate::support::demo::Demo;
-use crate::support::session::Prefix;
+use support::api::Api;
+use support::cluster::{Arena, Cluster, Options};
+use support::demo::Demo;
+use support::session::Prefix;
 
 /// How many message ids the stored group remembers; not the default, so that its log has `SetLimits`.
 const DEDUPE_IDS: u32 = 900_000;
@@ -305,6 +305,6 @@ async fn m5_the_group_of_the_release_starts_again_as_this_version() {
 /// The replies of a chat, as they are listed.
 async fn raw_replies(demo: &Demo, node: usize, chat: &str) -> Value {
     let path = format!("/webhooks/demo/replies?chat={chat}");
-    let request = crate::support::api::Request::new(Method::GET, path);
+    let request = support::api::Request::new(Method::GET, path);
     demo.api.call(node, &request).await.answer().body
 }

@@ -9,8 +9,8 @@ use reqwest::Method;
 use serde_json::Value;
 
 use super::data::{SOON, folder};
-use crate::support::cluster::{Arena, Cluster, Options};
-use crate::support::demo::Demo;
+use support::cluster::{Arena, Cluster, Options};
+use support::demo::Demo;
 
 const VERBS: &[&str] = &[
     "up",

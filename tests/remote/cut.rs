@@ -18,8 +18,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::support::cluster::{Cluster, Options};
 use crate::{PATIENCE, fresh, put};
+use support::cluster::{Cluster, Options};
 
 /// What passes between a bot and a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

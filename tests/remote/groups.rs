@@ -6,8 +6,8 @@ use botmesh::remote::{RemoteError, RemoteGroup, RemoteGroups};
 use botmesh::store::{Authority, Consistency, Expect, RemoteStore, Store};
 use botmesh::types::{ChatKey, Prefix, RowKey, Table};
 
-use crate::support::cluster::{Cluster, Options};
 use crate::{PATIENCE, put};
+use support::cluster::{Cluster, Options};
 
 async fn connect(cluster: &Cluster) -> RemoteGroup {
     let nodes = cluster.nodes.iter().map(|node| node.cluster.to_string());

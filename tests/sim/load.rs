@@ -14,9 +14,11 @@ use botmesh::testing::{Replica, Sim};
 use botmesh::types::{ChatKey, Prefix};
 use parking_lot::Mutex;
 
-use crate::linearize::{Call, Verdict};
-use crate::models::{CheckpointAnswer, CheckpointCall, CheckpointOp, Condition, check_checkpoint};
-use crate::turnlog::{self, Held};
+use support::linearize::{Call, Verdict};
+use support::models::{
+    CheckpointAnswer, CheckpointCall, CheckpointOp, Condition, check_checkpoint,
+};
+use support::turnlog::{self, Held};
 
 /// Chats whose turns are taken by hand.
 const CHATS: u64 = 3;

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use reqwest::Method;
 
-use crate::support::api::Request;
-use crate::support::cluster::{Cluster, Options};
-use crate::support::demo::Demo;
+use support::api::Request;
+use support::cluster::{Cluster, Options};
+use support::demo::Demo;
 
 /// A node makes a save point every 30 seconds.
 const PATIENCE: Duration = Duration::from_secs(120);

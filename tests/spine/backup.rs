@@ -3,8 +3,8 @@
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::cluster::{Cluster, Options};
-use crate::support::demo::Demo;
+use support::cluster::{Cluster, Options};
+use support::demo::Demo;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -9,8 +9,8 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::operate::Operator;
-use crate::support::cluster::{Cluster, Options, example};
-use crate::support::demo::Demo;
+use support::cluster::{Cluster, Options, example};
+use support::demo::Demo;
 
 const SECOND: Duration = Duration::from_secs(1);
 

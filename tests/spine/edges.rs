@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::support::cluster::{Cluster, Options, example};
-use crate::support::demo::Demo;
+use support::cluster::{Cluster, Options, example};
+use support::demo::Demo;
 
 const PATIENCE: Duration = Duration::from_secs(240);
 

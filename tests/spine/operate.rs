@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::bot_api::{BotApi, TOKEN};
-use crate::support::cluster::{Arena, Cluster, Options};
-use crate::support::demo::Demo;
+use support::bot_api::{BotApi, TOKEN};
+use support::cluster::{Arena, Cluster, Options};
+use support::demo::Demo;
 
 /// How long anything that is going to happen may take.
 const PATIENCE: Duration = Duration::from_secs(60);

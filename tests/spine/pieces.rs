@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};
 
-use crate::bot_api::{BotApi, TOKEN};
-use crate::support::cluster::{Cluster, Options, example};
-use crate::support::demo::Demo;
+use support::bot_api::{BotApi, TOKEN};
+use support::cluster::{Cluster, Options, example};
+use support::demo::Demo;
 
 /// How long anything that is going to happen may take.
 const PATIENCE: Duration = Duration::from_secs(90);

@@ -16,8 +16,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::support::cluster::{Arena, Cluster, Options};
-use crate::support::demo::Demo;
+use support::cluster::{Arena, Cluster, Options};
+use support::demo::Demo;
 
 /// How long anything that is going to happen may take.
 const PATIENCE: Duration = Duration::from_secs(90);

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::support::cluster::{Cluster, Options, example};
-use crate::support::demo::Demo;
+use support::cluster::{Cluster, Options, example};
+use support::demo::Demo;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,25 +1,22 @@
 //! A group of real processes: started, killed, frozen and restarted by a test.
 //!
 //! Invariants: every process a test started is killed and reaped when the test ends, also when it
-//! panics; the test then shows the end of each node's log. One group at a time runs on a machine
-//! (a file lock, which holds across test binaries and nextest's processes too), so that the timing
-//! of one test is not disturbed by another.
+//! panics; the test then shows the end of each node's log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Read as _;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use rand::RngExt;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use super::api::Api;
+pub use super::ports::free_address;
 
 /// How long a node may take to serve: its log is read first, on a disk that others use as well.
 const READY: Duration = Duration::from_secs(90);
@@ -67,49 +64,51 @@ impl Options {
     }
 }
 
-/// The right to run processes on this machine.
+/// Permission to start processes.
+///
+/// Under nextest, `.config/nextest.toml` decides which tests run together. `cargo test` has no such
+/// schedule, so a file lock runs these tests one at a time.
 pub struct Arena {
-    _lock: File,
+    _lock: Option<File>,
 }
 
 impl Arena {
-    /// Waits until no other test runs processes.
+    /// Waits until this test may start processes.
     pub async fn enter() -> Self {
-        let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("one-cluster-at-a-time");
-        let lock = tokio::task::spawn_blocking(move || {
-            let lock = File::create(path).expect("the lock file can be made");
-            rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive)
-                .expect("the lock can be taken");
+        if std::env::var_os("NEXTEST").is_some() {
+            return Self { _lock: None };
+        }
+        let lock = tokio::task::spawn_blocking(|| {
+            let lock = File::create(scratch().join("one-cluster-at-a-time")).unwrap();
+            rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive).unwrap();
             lock
         });
-        Self { _lock: lock.await.unwrap() }
+        Self { _lock: Some(lock.await.unwrap()) }
     }
 }
 
-/// A port that is free now and that this process has not chosen before. It lies below the range of
-/// outgoing connections: a node that is down must find its port free when it comes back.
-pub fn free_address() -> SocketAddr {
-    static CHOSEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    loop {
-        let port = rand::rng().random_range(14_000..32_000);
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() && CHOSEN.lock().unwrap().insert(port) {
-            return SocketAddr::from(([127, 0, 0, 1], port));
-        }
-    }
+/// Returns `target/<profile>`, given that a test runs from `target/<profile>/deps`.
+fn build_dir() -> PathBuf {
+    std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned()
+}
+
+/// Returns `target/tmp`. Cargo sets `CARGO_TARGET_TMPDIR` for test binaries, but not for this crate.
+fn scratch() -> PathBuf {
+    let dir = build_dir().with_file_name("tmp");
+    fs::create_dir_all(&dir).unwrap();
+    dir
 }
 
 /// The binary under test: this build's, or the one `TEST_BOTMESH_BINARY` names (a release build, an
 /// older version).
 fn binary() -> PathBuf {
     let named = std::env::var_os("TEST_BOTMESH_BINARY");
-    named.unwrap_or_else(|| env!("CARGO_BIN_EXE_botmesh").into()).into()
+    named.map_or_else(|| build_dir().join("botmesh"), PathBuf::from)
 }
 
 /// The program of an example.
 pub fn example(name: &str) -> PathBuf {
-    // target/<profile>/deps/spine-… → target/<profile>/examples/…
-    let own = std::env::current_exe().unwrap();
-    let program = own.parent().unwrap().parent().unwrap().join("examples").join(name);
+    let program = build_dir().join("examples").join(name);
     assert!(program.exists(), "`cargo build --example {name}` makes {}", program.display());
     program
 }
@@ -321,10 +320,7 @@ impl Cluster {
 
     /// The directories, addresses and arguments of a group that does not run yet.
     pub fn prepare(options: &Options) -> Self {
-        let root = tempfile::Builder::new()
-            .prefix("cluster-")
-            .tempdir_in(env!("CARGO_TARGET_TMPDIR"))
-            .unwrap();
+        let root = tempfile::Builder::new().prefix("cluster-").tempdir_in(scratch()).unwrap();
         let secret = format!("test-secret-{}", uuid::Uuid::new_v4());
         let secret_file = root.path().join("secret");
         fs::write(&secret_file, &secret).unwrap();

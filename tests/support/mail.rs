@@ -15,6 +15,8 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
+use super::ports::free_ports;
+
 /// Longer than a real server takes on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -37,19 +39,9 @@ pub fn have(programs: &[&str]) -> bool {
     let missing: Vec<&&str> = programs.iter().filter(|program| !installed(program)).collect();
     if !missing.is_empty() {
         let test = std::thread::current().name().unwrap_or("a test").to_owned();
-        eprintln!("SKIPPED {test}: not installed: {missing:?} (.ci/run installs them)");
+        eprintln!("SKIPPED {test}: not installed: {missing:?}");
     }
     missing.is_empty()
-}
-
-/// A port that was free a moment ago, below those of outgoing connections.
-fn port() -> u16 {
-    loop {
-        let port = rand::random_range(14_000..32_000);
-        if std::net::TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
 }
 
 /// A Dovecot of one user, whose password is `secret`; killed with the test.
@@ -174,8 +166,8 @@ impl Dovecot {
         loop {
             assert!(Instant::now() < end, "Dovecot does not start: {}", self.log());
             self.stop();
-            self.port = port();
-            self.tls_port = if self.path("cert.pem").exists() { port() } else { 0 };
+            self.port = free_ports(1);
+            self.tls_port = if self.path("cert.pem").exists() { free_ports(1) } else { 0 };
             std::fs::write(self.path("conf"), self.configuration()).unwrap();
             let program = if Path::new("/usr/sbin/dovecot").exists() {
                 "/usr/sbin/dovecot"
@@ -294,7 +286,7 @@ impl Aiosmtpd {
         let end = Instant::now() + PATIENCE;
         loop {
             assert!(Instant::now() < end, "aiosmtpd does not start");
-            let port = port();
+            let port = free_ports(1);
             let mut child = Command::new("/usr/bin/python3")
                 .args(["-m", "aiosmtpd", "-n", "-l", &format!("127.0.0.1:{port}")])
                 .args(["-c", "aiosmtpd.handlers.Mailbox"])

@@ -15,12 +15,12 @@ use tokio::net::TcpListener;
 
 /// Which process it is.
 #[derive(Deserialize, Serialize)]
-pub(crate) struct Member {
-    pub(crate) name: String,
-    pub(crate) dir: PathBuf,
-    pub(crate) address: String,
+pub struct Member {
+    pub name: String,
+    pub dir: PathBuf,
+    pub address: String,
     /// The address of a member; nobody's, where it founds the group.
-    pub(crate) join: Option<String>,
+    pub join: Option<String>,
 }
 
 /// The group's secret.
@@ -28,7 +28,7 @@ const SECRET: &str = "a-secret-of-more-than-thirty-two-letters";
 
 impl Member {
     /// Runs until it is told to end.
-    pub(crate) async fn run(&self, bot: BotBuilder) -> Result {
+    pub async fn run(&self, bot: BotBuilder) -> Result {
         let start = match &self.join {
             None => Start::Bootstrap,
             Some(member) => Start::Join(vec![member.clone()]),

@@ -17,10 +17,10 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use super::bot_api::{BotApi, TOKEN};
-use super::support::cluster::{Arena, Cluster, Options, example};
-use super::support::demo::Demo;
 use super::{Driver, PATIENCE};
+use support::bot_api::{BotApi, TOKEN};
+use support::cluster::{Arena, Cluster, Options, example};
+use support::demo::Demo;
 
 /// Waits until an element's text holds this.
 async fn shows(page: &Client, element: &str, wanted: &str) -> String {

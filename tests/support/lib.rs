@@ -1,0 +1,34 @@
+//! Code shared by the integration tests: clusters of real processes, fake platforms and checkers.
+//!
+//! It is a crate so that it compiles once, not once for each test binary.
+
+#![allow(clippy::unwrap_used, missing_docs, reason = "test code")]
+
+pub mod api;
+pub mod bot_api;
+pub mod cluster;
+pub mod demo;
+pub mod discord_api;
+mod discord_rest;
+pub mod disks;
+pub mod forms;
+pub mod graph_api;
+pub mod histories;
+pub mod ledger;
+pub mod linearize;
+pub mod links;
+pub mod mail;
+pub mod member;
+pub mod models;
+pub mod pages;
+pub mod ports;
+pub mod proxy;
+pub mod session;
+pub mod simulated;
+pub mod smtp;
+pub mod talk;
+pub mod turnlog;
+pub mod whatsapp_api;
+pub mod whatsapp_people;
+pub mod whatsapp_wire;
+pub mod workload;
