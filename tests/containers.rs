@@ -140,7 +140,7 @@ impl Composed {
         run(&mut command);
     }
 
-    /// Has a verb of the program do something about a node, as `docs/operate/run.md` advises.
+    /// Has a verb of the program do something about a node, as `docs/operate/upgrades.md` advises.
     fn ask(&self, verb: &str, node: &str) {
         // Another one is asked: it may be this one that comes back.
         let asked = if node == "n2" { "n3" } else { "n2" };
