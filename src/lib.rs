@@ -52,6 +52,7 @@ pub mod http;
 #[doc(hidden)]
 pub mod machine;
 mod memory;
+mod permissions;
 pub mod provider;
 pub mod raft;
 pub mod remote;

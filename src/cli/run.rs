@@ -549,7 +549,7 @@ impl PidFile {
         let path = dir.join("pid");
         // Renamed into place: a reader sees the whole number or none.
         let draft = dir.join("pid.new");
-        std::fs::write(&draft, format!("{}\n", std::process::id()))
+        crate::permissions::write(&draft, format!("{}\n", std::process::id()))
             .and_then(|()| std::fs::rename(&draft, &path))
             .map_err(|error| Failure::Directory(format!("{}: {error}", path.display())))?;
         Ok(Self(path))

@@ -1,11 +1,12 @@
 //! The file that holds the cluster secret (guarantees K5, N1): made once, readable by its owner only.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::Write;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::config::Settings;
+use crate::permissions;
 use crate::raft::{Secret, SecretError};
 
 use super::failure::Failure;
@@ -46,16 +47,10 @@ pub(crate) fn write(path: &Path, secrets: &str) -> Result<(), Failure> {
         Failure::Directory(format!("cannot write the cluster secret {}: {error}", path.display()))
     };
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    std::fs::create_dir_all(dir).map_err(fault)?;
+    permissions::create_dir_all(dir).map_err(fault)?;
     // Complete under another name first: a reader never sees half a secret.
     let draft = path.with_extension(format!("new-{}", std::process::id()));
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&draft)
-        .map_err(fault)?;
+    let mut file = permissions::create(&draft).map_err(fault)?;
     file.write_all(format!("{secrets}\n").as_bytes())
         .and_then(|()| file.sync_all())
         .map_err(fault)?;

@@ -23,6 +23,7 @@ use super::output::say;
 use super::{encryption, ports, secret};
 use crate::config::{HostPort, Settings};
 use crate::http::console;
+use crate::permissions;
 use crate::raft::{OpenError, Role};
 use crate::supervise::{Event, Order, Output, Spec};
 use crate::{raft, supervise};
@@ -50,10 +51,11 @@ struct Plan {
 /// Runs the verb on the calling thread, which has to be the main one (see [`supervise`]).
 pub(crate) fn up(settings: &Settings, config: Option<&Path>) -> Result<(), Failure> {
     let plans = plan(settings)?;
-    std::fs::create_dir_all(&settings.dir).map_err(|error| {
+    permissions::create_dir_all(&settings.dir).map_err(|error| {
         Failure::Directory(format!("cannot make {}: {error}", settings.dir.display()))
     })?;
     let _only = lock(&settings.dir)?;
+    permissions::restrict_data_dir(&settings.dir);
     copied(&plans).map_or(Ok(()), Err)?;
     for plan in &plans {
         // Bound and let go at once: what matters is to say so before anything starts.
@@ -120,7 +122,7 @@ fn plan(settings: &Settings) -> Result<Vec<Plan>, Failure> {
 fn lock(dir: &Path) -> Result<File, Failure> {
     let path = dir.join("up.lock");
     let fault = |error: std::io::Error| Failure::Directory(format!("{}: {error}", path.display()));
-    let mut file = File::options().read(true).write(true).create(true).truncate(false).open(&path);
+    let mut file = permissions::open(File::options().read(true).write(true).create(true), &path);
     let file = file.as_mut().map_err(|error| fault(std::io::Error::from(error.kind())))?;
     if flock(&*file, FlockOperation::NonBlockingLockExclusive).is_err() {
         let mut pid = String::new();

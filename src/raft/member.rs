@@ -282,7 +282,7 @@ impl Member {
 
     /// Where the next snapshot that comes in is written.
     pub(crate) fn incoming_snapshot(&self) -> std::io::Result<PathBuf> {
-        std::fs::create_dir_all(&self.incoming)?;
+        crate::permissions::create_dir_all(&self.incoming)?;
         Ok(self.incoming.join(format!("{}", env::uuid().simple())))
     }
 

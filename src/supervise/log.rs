@@ -5,6 +5,8 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use crate::permissions;
+
 /// The most one file holds.
 pub(super) const BYTES_MAX: u64 = 8 * 1024 * 1024;
 
@@ -18,9 +20,9 @@ pub(super) struct LogFile {
 impl LogFile {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         if let Some(parent) = path.parent() {
-            std::fs::create_dir_all(parent)?;
+            permissions::create_dir_all(parent)?;
         }
-        let file = OpenOptions::new().create(true).append(true).open(path)?;
+        let file = permissions::open(OpenOptions::new().create(true).append(true), path)?;
         let bytes = file.metadata()?.len();
         Ok(Self { path: path.to_owned(), file, bytes })
     }
@@ -44,7 +46,7 @@ impl LogFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             renamed => renamed?,
         }
-        self.file = OpenOptions::new().create(true).append(true).open(&self.path)?;
+        self.file = permissions::open(OpenOptions::new().create(true).append(true), &self.path)?;
         self.bytes = 0;
         Ok(())
     }

@@ -17,6 +17,7 @@ use super::sink::Sink;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::config::HostPort;
+use crate::permissions;
 use crate::raft::{Role, Secret, Status};
 use crate::tls::{Mode, Tls};
 use crate::types::ProcessToken;
@@ -107,12 +108,13 @@ impl Group {
         network: Network,
     ) -> Result<Self, Failure> {
         let root = std::env::temp_dir().join(format!("botmesh-bench-{}", ProcessToken::random()));
-        fs::create_dir_all(&root).map_err(|error| other("cannot make a directory", error))?;
+        permissions::create_dir_all(&root)
+            .map_err(|error| other("cannot make a directory", error))?;
         let secret = Secret::random();
         // The nodes go by their own setting, which BOTMESH_TLS may say.
         let tls = Tls::of_secrets(Mode::Prefer, &[secret.reveal()], &[]);
         let tls = tls.map_err(|error| other("no certificates", error))?;
-        fs::write(root.join("secret"), secret.reveal())
+        permissions::write(&root.join("secret"), secret.reveal())
             .map_err(|error| other("the secret", error))?;
         let clusters: Vec<_> = (0..setup.nodes).map(|node| network.listener(node, 101)).collect();
         let publics: Vec<_> = (0..setup.nodes).map(|node| network.listener(node, 1)).collect();

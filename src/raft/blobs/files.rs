@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use crate::env;
 use crate::group::{BlobError, BlobId, UNNAMED_FOR};
+use crate::permissions;
 use crate::raft::storage::files;
 use crate::types::Prefix;
 
@@ -95,7 +96,7 @@ impl BlobFiles {
         }
         let path = self.gathering(prefix, upload);
         let mut options = File::options();
-        let mut file = options.create(offset == 0).truncate(false).write(true).open(path)?;
+        let mut file = permissions::open(options.create(offset == 0).write(true), &path)?;
         file.seek(SeekFrom::Start(offset))?;
         file.write_all(piece)
     }

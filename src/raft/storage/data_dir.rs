@@ -45,6 +45,7 @@ use super::origin::Origin;
 use super::{files, origin};
 use crate::codec::Kind;
 use crate::env;
+use crate::permissions;
 use crate::types::{NodeId, ProcessToken};
 
 /// How long an opening waits for an earlier node of the same process to let go: its last task may
@@ -127,10 +128,12 @@ impl DataDir {
     ///
     /// A quarantined directory opens too: see [`DataDir::quarantined`]. Its log does not.
     pub fn open(root: &Path, holder: &str) -> Result<Self, OpenError> {
-        fs::create_dir_all(root).map_err(OpenError::io(root, "creating the data directory"))?;
+        permissions::create_dir_all(root)
+            .map_err(OpenError::io(root, "creating the data directory"))?;
         files::create_dir(root).map_err(OpenError::io(root, "creating the data directory"))?;
         let lock = take_lock(root, holder)?;
         origin::check(root)?;
+        permissions::restrict_data_dir(root);
 
         let boot_path = root.join("boot");
         let before: Option<Boot> = load(&boot_path, Kind::Boot)?;
@@ -352,12 +355,7 @@ impl DataDir {
 /// Takes the flock, or says who has it.
 fn take_lock(root: &Path, holder: &str) -> Result<File, OpenError> {
     let path = root.join("lock");
-    let mut file = File::options()
-        .create(true)
-        .read(true)
-        .write(true)
-        .truncate(false)
-        .open(&path)
+    let mut file = permissions::open(File::options().create(true).read(true).write(true), &path)
         .map_err(OpenError::io(&path, "opening the lock"))?;
     let began = Instant::now();
     while let Err(error) = flock(&file, FlockOperation::NonBlockingLockExclusive) {

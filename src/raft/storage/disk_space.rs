@@ -17,7 +17,6 @@
 //! Invariants: a short node still answers heartbeats and votes, so it costs the group no election;
 //! it never leads by choice; what it had taken before is written in the room that the mark left.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -30,6 +29,7 @@ use super::files;
 use super::files::OpenError;
 use crate::env;
 use crate::group::Unavailable;
+use crate::permissions;
 use crate::raft::error::NodeError;
 
 /// Between two looks at the disk.
@@ -147,7 +147,7 @@ impl DiskSpace {
     }
 
     fn make_ballast(&self, path: &Path) -> io::Result<()> {
-        let file = File::create(path)?;
+        let file = permissions::create(path)?;
         let made = fallocate(&file, FallocateFlags::empty(), 0, self.ballast_bytes());
         if made.is_err() {
             // A file system that reserves nothing: a file with holes would keep nothing back.

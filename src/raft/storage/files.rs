@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 
 use crate::codec;
 use crate::codec::Kind;
+use crate::permissions;
 
 /// Why a data directory could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -158,7 +159,7 @@ pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
 
 /// Creates a directory and makes its name durable.
 pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
-    match fs::create_dir(dir) {
+    match permissions::create_dir(dir) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => return Ok(()),
         Err(error) => return Err(error),
@@ -172,7 +173,7 @@ pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
 /// Replaces a file's whole content, durably.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let beside = beside(path);
-    let mut file = File::create(&beside)?;
+    let mut file = permissions::create(&beside)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     rename(&beside, path)

@@ -9,6 +9,8 @@ use std::path::Path;
 
 use tokio::io::AsyncWriteExt;
 
+use crate::{env, permissions};
+
 /// Bytes between two syncs.
 const SYNC_BYTES: usize = 4 << 20;
 
@@ -31,7 +33,7 @@ pub(crate) fn write(
     path: &Path,
     fill: impl FnOnce(&mut BufWriter<LargeFile<File>>) -> io::Result<()>,
 ) -> io::Result<()> {
-    let file = LargeFile { file: File::create(path)?, unsynced: 0 };
+    let file = LargeFile { file: permissions::create(path)?, unsynced: 0 };
     let mut out = BufWriter::with_capacity(1 << 18, file);
     fill(&mut out)?;
     out.into_inner().map_err(io::IntoInnerError::into_error)?.file.sync_all()
@@ -53,7 +55,9 @@ impl Write for LargeFile<File> {
 
 impl LargeFile<tokio::fs::File> {
     pub(crate) async fn create(path: &Path) -> io::Result<Self> {
-        Ok(Self { file: tokio::fs::File::create(path).await?, unsynced: 0 })
+        let path = path.to_owned();
+        let file = env::off_thread(move || permissions::create(&path)).await;
+        Ok(Self { file: file.map_err(io::Error::other)??.into(), unsynced: 0 })
     }
 
     pub(crate) async fn append(&mut self, bytes: &[u8]) -> io::Result<()> {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::files;
 use super::files::OpenError;
+use crate::permissions;
 
 /// sled's pages of leaves hold up to some 20 of our values; a quarter of a segment must hold one
 /// whole, else sled writes it into a file of its own, which it never syncs.
@@ -61,6 +62,8 @@ pub(crate) fn open_sled(
             Err(trouble) => return trouble.at_opening(dir).map(Err),
         }
     };
+    // sled creates its files while it opens, with the process's umask. A failure was reported for the data directory.
+    let _ = permissions::restrict_tree(dir);
     let sync = || {
         let file = File::options().read(true).write(true).open(dir.join("db"))?;
         file.sync_all()?;

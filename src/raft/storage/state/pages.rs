@@ -26,6 +26,7 @@ use crate::codec::{self, HEADER_BYTES, Kind};
 use crate::machine::paged::{Extent, Heads, Location, PageSink, PageSource, hash_of_head};
 use crate::machine::stored::{Loading, SavedPages};
 use crate::machine::{Frozen, hash_of};
+use crate::permissions;
 use crate::raft::storage::files::{fatal, sync_dir};
 
 const NAME: &str = "pages";
@@ -162,7 +163,8 @@ impl PageFile {
     }
 
     fn open_as(now: &Path, path: PathBuf) -> std::io::Result<Self> {
-        let file = File::options().read(true).write(true).create(true).truncate(false).open(now)?;
+        let mut options = File::options();
+        let file = permissions::open(options.read(true).write(true).create(true), now)?;
         let (bytes, source) = (file.metadata()?.len(), Arc::new(Source { file, path }));
         Ok(Self { source, bytes, live_bytes: 0, trusted_from: 0, directory: Directory::default() })
     }
