@@ -148,7 +148,9 @@ async fn m4_a_node_that_is_started_on_a_full_disk_waits_for_room_and_stays_who_i
         cluster.nodes[0].start(&[]);
         until("n1 waits for room", 30 * SECOND, async || {
             assert!(cluster.nodes[0].ended().is_none(), "{}", cluster.nodes[0].last_lines(9));
-            cluster.nodes[0].printed()[said..].contains("waits for room").then_some(())
+            cluster.nodes[0].printed()[said..]
+                .contains("paused until disk space is available")
+                .then_some(())
         })
         .await;
         said = cluster.nodes[0].printed().len();
@@ -185,7 +187,7 @@ async fn m4_a_node_whose_raft_has_ended_ends_too_and_comes_back() {
     write(&first, 0..200).await;
     cluster.nodes[2].wait_ended(30 * SECOND).await;
     let printed = cluster.nodes[2].printed();
-    assert!(printed.contains("Raft has ended by itself"), "{printed}");
+    assert!(printed.contains("Raft stopped unexpectedly"), "{printed}");
 
     fs::remove_file(&snapshots).unwrap();
     cluster.restart(2).await;
@@ -221,7 +223,7 @@ async fn case_r23_a_failed_sync_ends_the_process_and_nothing_after_it_was_acknow
     }
     drop(tampering);
     let printed = cluster.nodes[0].printed();
-    assert!(printed.contains("nothing after this was acknowledged"), "{printed}");
+    assert!(printed.contains("no later write was acknowledged"), "{printed}");
 
     cluster.restart(0).await;
     for number in 0..written {
@@ -320,7 +322,7 @@ async fn case_r21_a_slow_disk_is_warned_of_and_the_leader_is_stable_at_the_advis
     drop(cluster);
 
     let mut options = Options::nodes(3);
-    options.args.extend(["--beat".to_owned(), advised]);
+    options.args.extend(["--heartbeat-interval".to_owned(), advised]);
     let cluster = Cluster::start(options).await;
     let mut slow = Vec::new();
     for node in &cluster.nodes {
@@ -336,7 +338,7 @@ async fn case_r21_a_slow_disk_is_warned_of_and_the_leader_is_stable_at_the_advis
     write(&only(&cluster, 1), 15..30).await;
     let after = until("a leader", 30 * SECOND, leads).await;
     assert_eq!(after, before, "the leader changed");
-    let warned = cluster.nodes.iter().any(|node| node.printed().contains("--beat"));
+    let warned = cluster.nodes.iter().any(|node| node.printed().contains("--heartbeat-interval"));
     assert!(!warned, "at the advised beat there is nothing to warn of");
     drop(slow);
 }

@@ -343,7 +343,7 @@ async fn n2_a_join_flag_that_leads_to_another_group_is_said_and_ignored() {
     cluster.nodes[1].start(&["--join", &first]);
     cluster.wait_ready(1).await;
     let until = Instant::now() + 10 * SECOND;
-    while !cluster.nodes[1].printed().contains("leads to group") {
+    while !cluster.nodes[1].printed().contains("that node belongs to cluster") {
         assert!(Instant::now() < until, "it only said:\n{}", cluster.nodes[1].printed());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -351,7 +351,7 @@ async fn n2_a_join_flag_that_leads_to_another_group_is_said_and_ignored() {
     // Both groups are named, and what to do to change over.
     let other = cluster.status(0).await.unwrap()["cluster_id"].clone();
     let said = cluster.nodes[1].printed();
-    let line = said.lines().find(|line| line.contains("leads to group")).unwrap();
+    let line = said.lines().find(|line| line.contains("that node belongs to cluster")).unwrap();
     for part in [own.as_str().unwrap(), other.as_str().unwrap(), &first, "an empty directory"] {
         assert!(line.contains(part), "{part} in {line}");
     }
@@ -383,7 +383,7 @@ async fn k2_a_directory_with_a_log_and_no_identity_begins_nothing() {
         assert!(!identity.exists(), "{flags:?} made it a member");
     }
     let said = cluster.nodes[0].printed();
-    assert!(said.contains("the directory holds a log"), "{said}");
+    assert!(said.contains("the directory contains a member's log"), "{said}");
     std::fs::write(&identity, kept).unwrap();
     cluster.nodes[0].start(&[]);
     cluster.wait_ready(0).await;
@@ -503,7 +503,8 @@ async fn k3_a_node_that_was_taken_out_is_not_taken_in_at_another_address() {
     cluster.let_go(0, old).await;
     cluster.nodes[2].cluster = free_address();
     cluster.nodes[2].start(&[]);
-    until("it to be told", || cluster.nodes[2].printed().contains("taken out of the group")).await;
+    until("it to be told", || cluster.nodes[2].printed().contains("removed from the cluster"))
+        .await;
     let nodes = cluster.status(0).await.unwrap()["nodes"].clone();
     assert_eq!(nodes.as_array().unwrap().len(), 2, "{nodes}");
 }

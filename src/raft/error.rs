@@ -3,41 +3,41 @@
 use super::storage::files::OpenError;
 use crate::supervise::OrphanError;
 
-/// Why a node did not open.
+/// An error returned when a node fails to start.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeError {
-    /// A name or an address is not acceptable.
+    /// An option, such as the node name or an address, is invalid.
     #[error("{0}")]
     Options(String),
     /// The data directory cannot be used.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The directory belongs to no member.
+    /// The data directory does not belong to a cluster member, and no way to become one was given.
     #[error(
-        "{dir} belongs to no member of a group; found one with --bootstrap, join one with --join \
-         HOST:PORT, or start replicas together with --bootstrap-expect N --peers A,B,C"
+        "{dir} does not belong to a cluster member; create a cluster with --bootstrap, join one \
+         with --join HOST:PORT, or start replicas together with --bootstrap-expect N --peers A,B,C"
     )]
     NotAMember {
-        /// The directory.
+        /// The path of the data directory.
         dir: String,
     },
-    /// The parent that started this process has ended.
+    /// The parent process that started this node has exited.
     #[error(transparent)]
     Orphan(#[from] OrphanError),
-    /// Raft did not start.
-    #[error("starting Raft failed: {0}")]
+    /// Raft failed to start.
+    #[error("failed to start Raft: {0}")]
     Raft(String),
-    /// It has to be started as a newer version.
+    /// The node found data that only a newer version understands.
     #[error("{why}")]
     Halted {
-        /// What it met, and what to do.
+        /// A description of the data and how to upgrade.
         why: String,
     },
-    /// It did not become a member in time.
-    #[error("this node belongs to no group yet: {why}")]
+    /// The node did not join a cluster in time.
+    #[error("this node has not joined a cluster yet: {why}")]
     NotJoined {
-        /// What it waits for.
+        /// The condition that the node is waiting for.
         why: String,
     },
 }

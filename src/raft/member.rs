@@ -306,7 +306,7 @@ impl Member {
                     () = another_leads(self, Some(id)) => return Err(self.no_quorum()),
                 };
                 answer.map_err(|error: CallError| {
-                    tracing::debug!(%error, "no read index");
+                    tracing::debug!(%error, "failed to get a read index");
                     self.no_quorum()
                 })?
             }
@@ -342,7 +342,7 @@ impl Member {
         let reached = applied.wait_for(|applied| applied.is_some_and(|at| at.index >= index)).await;
         reached
             .map(|_| ())
-            .map_err(|_| Unavailable::NotServing { why: "it is shutting down".to_owned() })
+            .map_err(|_| Unavailable::NotServing { why: "the node is shutting down".to_owned() })
     }
 }
 
@@ -391,7 +391,7 @@ impl ProposalTransport for MemberTransport {
                 match asked {
                     Ok(Ok(answer)) => answer,
                     Ok(Err(error)) => {
-                        tracing::debug!(%error, "a batch was not forwarded");
+                        tracing::debug!(%error, "failed to forward a batch to the leader");
                         if error.not_executed() {
                             return Sent::NotTaken;
                         }
@@ -458,7 +458,7 @@ pub(crate) async fn own_propose(member: &Member, proposal: Proposal) -> ForwardA
         }
         // Everything else may have left it in a log.
         Err(error) => {
-            tracing::debug!(%error, "a proposal's outcome is not known");
+            tracing::debug!(%error, "the outcome of a proposal is unknown");
             ForwardAnswer::Unknown
         }
     }

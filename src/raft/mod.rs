@@ -1,18 +1,28 @@
-//! The group of nodes, over openraft. Everything above sees [`Node`].
+//! The embedded Raft cluster, built on openraft.
 //!
-//! | folder | job |
+//! A [`Node`] is one member of the cluster. Open it with [`NodeOptions`], serve [`Node::router`] on
+//! its cluster address, and build the bot's store and coordinator from [`Node::as_group`].
+//! [`run`](crate::run) does all of this for you, so you only need this module to embed a node in
+//! your own server.
+//!
+//! The module also contains the request and response types of the `/cluster/*` API, and the
+//! [`restore`] and [`recover`] functions for disaster recovery.
+//!
+//! The implementation is organized as follows:
+//!
+//! | folder | responsibility |
 //! |---|---|
-//! | `node` | from a data directory to a running member, and its end |
-//! | `storage` | log, applied state, snapshots, identity on disk |
+//! | `node` | startup and shutdown |
+//! | `storage` | the log, applied state, snapshots and identity on disk |
 //! | `transport` | messages between nodes |
-//! | `proposals` | commands on their way to the log and back; linearizable reads |
-//! | `membership` | who belongs to the group, who votes, how many more failures it stands |
-//! | `failover` | from a leader's death to the next leader |
-//! | `time` | the group's time, the age of renewals, the end of sessions |
-//! | `backup` | copies of a whole group, and the ways back from them |
-//! | `blobs` | files beside the log |
-//! | `admin` | `/cluster/*`: status, joins, reports of deaths |
-//! | `simulated` | the same in one thread, on a simulated network, disk and clock |
+//! | `proposals` | command batching, results and linearizable reads |
+//! | `membership` | members, voters and failure tolerance |
+//! | `failover` | detecting a failed leader and electing the next one |
+//! | `time` | cluster time, lease renewal and session expiry |
+//! | `backup` | backup, restore and recovery |
+//! | `blobs` | files stored outside the log |
+//! | `admin` | `/cluster/*`: status, membership changes and reports of exited processes |
+//! | `simulated` | a single-threaded cluster on a simulated network, disk and clock |
 
 pub(crate) mod admin;
 pub(crate) mod backup;
@@ -53,5 +63,6 @@ pub use storage::state::mark::StateMark;
 pub use transport::secret::{Secret, SecretError};
 pub use types::{Peer, Role};
 
-/// The secret of a group; a provider's is [`ProviderSecret`](crate::provider::ProviderSecret).
+/// The cluster secret. For a provider's secret, see
+/// [`ProviderSecret`](crate::provider::ProviderSecret).
 pub type ClusterSecret = Secret;

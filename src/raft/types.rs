@@ -52,18 +52,19 @@ impl std::fmt::Display for Applied {
     }
 }
 
-/// A member as the membership names it.
+/// A node's entry in the cluster membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
-    /// The operator's name for it.
+    /// The node name chosen by the operator.
     pub name: String,
-    /// `host:port` of its cluster listener, resolved at each dial (guarantee K4).
+    /// The `host:port` of the node's cluster listener. The host is resolved for each new
+    /// connection.
     pub address: String,
-    /// Made by the member and written to its disk before it asked to join: a join that is asked
-    /// again is known by it (guarantee K1).
+    /// A random value that the node saves to disk before it joins. It makes join requests
+    /// idempotent.
     pub nonce: u128,
-    /// The member it takes the place of: the same machine before its data was lost. The change that
-    /// makes this one a voter removes that one (guarantee K3).
+    /// The member that this node replaces: the same machine before it lost its data. The membership
+    /// change that promotes this node to voter also removes that member.
     pub replaces: Option<NodeId>,
 }
 
@@ -77,9 +78,9 @@ impl std::fmt::Display for Peer {
 /// one, complete and checked).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotFile {
-    /// Where it is.
+    /// The path of the snapshot file.
     pub path: PathBuf,
-    /// Its size, in bytes.
+    /// The size of the snapshot in bytes.
     pub bytes: u64,
 }
 
@@ -105,16 +106,16 @@ pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershi
 /// What a snapshot says of itself.
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 
-/// What a node does in its group.
+/// A node's role in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Leads.
+    /// The node is the Raft leader.
     Leader,
-    /// Votes.
+    /// The node is a voter that follows the leader.
     Follower,
-    /// Replicates without a vote, or is not a member (yet).
+    /// The node replicates the log without voting, or is not a member.
     Learner,
-    /// Asks for votes.
+    /// The node is requesting votes in an election.
     Candidate,
 }

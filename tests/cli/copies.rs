@@ -30,7 +30,7 @@ async fn report_p24_up_on_a_copy_ends_and_says_that_it_is_one() {
     for _ in 0..2 {
         let (code, text) = staging();
         assert_eq!(code, 4, "{text}");
-        assert!(text.contains(&format!("node 1 runs at 127.0.0.1:{}", up.ports.1)), "{text}");
+        assert!(text.contains(&format!("node 1 is running at 127.0.0.1:{}", up.ports.1)), "{text}");
     }
     // Nothing in the data of the group says that it is one.
     assert!(!fs::exists(data.join("n1/copied")).unwrap());

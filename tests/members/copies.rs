@@ -145,8 +145,10 @@ async fn report_p24_a_copy_that_starts_while_its_original_restarts_does_not_take
         let copied = &mut copies.nodes[original];
         copy(&cluster.nodes[original].dir, &copied.dir);
         copied.start(&[]);
-        until("the copy to start as a member", || copied.printed().contains("member of a group"))
-            .await;
+        until("the copy to start as a member", || {
+            copied.printed().contains("started as a cluster member")
+        })
+        .await;
         cluster.restart(original).await;
         let ended = copies.nodes[original].wait_ended(PATIENCE).await;
         let printed = copies.nodes[original].printed();
@@ -217,7 +219,7 @@ async fn report_p24_a_group_that_had_believed_a_copy_comes_back_when_started_aga
         let refused = |cluster: &Cluster| {
             let printed = cluster.nodes.iter().zip(&said);
             let mut new = printed.map(|(node, said)| node.printed().split_off(*said));
-            new.any(|new| new.contains("refuses this data directory"))
+            new.any(|new| new.contains("rejected this data directory"))
         };
         let deadline = Instant::now() + PATIENCE;
         while !refused(&cluster) && !cluster.is_ready(0).await {

@@ -111,7 +111,7 @@ async fn e7_a_frozen_leader_is_left_to_the_election_timer() {
     let before = term(&cluster, others[0]).await;
     let suspected = |cluster: &Cluster| -> usize {
         let printed = others.iter().map(|index| cluster.nodes[*index].printed());
-        printed.map(|text| text.matches("the leader may be dead").count()).sum()
+        printed.map(|text| text.matches("the leader may have failed").count()).sum()
     };
     let told_before = suspected(&cluster);
     cluster.nodes[leader].signal(Signal::STOP);

@@ -181,7 +181,7 @@ async fn k1_every_node_says_how_many_more_failures_the_group_stands() {
         seen(&cluster, index, "all to answer", |status| stands(status, 1, 3)).await;
     }
     cluster.nodes[gone].kill();
-    let expected = format!("stands 0 more failures: n{} has been gone for ", gone + 1);
+    let expected = format!("tolerates 0 more failures: n{} has been unreachable for ", gone + 1);
     for index in [leader, other] {
         seen(&cluster, index, "the loss to be seen", |status| stands(status, 0, 3)).await;
         let base = cluster.nodes[index].base();

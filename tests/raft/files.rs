@@ -84,7 +84,7 @@ async fn o1_a_member_that_was_away_gets_the_files_it_missed() {
     let refused = tokio::time::timeout(Duration::from_secs(25), alone.keep_file(picture(9, 10)));
     let refused = refused.await.unwrap().unwrap_err();
     assert!(matches!(refused, CommitError::Unavailable { .. }), "{refused}");
-    assert!(refused.to_string().contains("too few members"), "{refused}");
+    assert!(refused.to_string().contains("too few nodes"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

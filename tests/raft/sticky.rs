@@ -149,7 +149,7 @@ async fn m5_a_conversation_goes_on_in_a_group_with_older_programs() {
     let keep = Op::Keep { prefix: prefix(), ticket: TicketId(1), said: 0 };
     let commit = Command::Commit { by: Authority::Nobody, ops: vec![keep] };
     let refused = execute(&nodes[0].node, commit).await.unwrap_err().to_string();
-    assert!(refused.contains("has announced level 1"), "{refused}");
+    assert!(refused.contains("supports version 1"), "{refused}");
 
     let people = ScriptedProvider::new("x");
     let first = replica(&nodes[0], &people, Durability::On, true).await;

@@ -147,7 +147,10 @@ async fn case_r19_an_unknown_committed_entry_halts_and_is_never_passed_over() {
     execute(&nodes[0].node, newer()).await.unwrap();
     execute(&nodes[0].node, put("k", b"after", Expect::Any)).await.unwrap();
     let why = tokio::time::timeout(SOON, old.node.halted()).await.unwrap();
-    assert!(why.contains("needs level 2") && why.contains("Install the newer version"), "{why}");
+    assert!(
+        why.contains("requires protocol version 2") && why.contains("Install the newer version"),
+        "{why}"
+    );
     let named: u64 = why.split(' ').nth(2).unwrap().parse().unwrap();
     until("the others to be past it", || nodes[0].status().applied > named).await;
     assert!(old.status().applied < named, "nothing after it was applied");
@@ -196,8 +199,8 @@ async fn m5_a_program_older_than_the_group_is_not_taken_in() {
         let deadline = botmesh::clock::BootInstant::default();
         let refused = futures_util::FutureExt::now_or_never(old.node.barrier(deadline));
         let said = format!("{refused:?}");
-        said.contains(&format!("commands of level {LEVEL}"))
-            && said.contains("start a newer version")
+        said.contains(&format!("uses protocol version {LEVEL}"))
+            && said.contains("upgrade the node")
     })
     .await;
     assert_eq!(nodes[0].status().nodes.len(), 3);

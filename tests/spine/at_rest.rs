@@ -44,7 +44,7 @@ async fn r5_a_chat_at_rest_goes_on_from_disk_and_a_damaged_body_is_rebuilt() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let printed = cluster.nodes[2].printed();
-    assert!(printed.contains("rebuilds it from snapshot and log"), "{printed}");
+    assert!(printed.contains("rebuilds the state from the snapshot and log"), "{printed}");
     assert_eq!(says(1, "m2", "tea").await, "How many?");
 
     cluster.restart(2).await;

@@ -229,13 +229,13 @@ async fn k1_a_new_node_takes_a_dead_ones_place_in_one_call() {
     let old = cluster.node_id(2).await;
     let before = cluster.status(0).await.unwrap()["membership"].clone();
     let (code, _, said) = ask(&cluster, 0, &["replace", "n3"]).await;
-    assert!(code == 6 && said.contains("answers") && said.contains("leave"), "{code} {said}");
+    assert!(code == 6 && said.contains("is reachable") && said.contains("leave"), "{code} {said}");
     cluster.nodes[2].kill();
     let until = Instant::now() + 10 * SECOND;
     let said = loop {
         let (code, _, said) = ask(&cluster, 0, &["replace", "n3"]).await;
         assert_eq!(code, 6, "{said}");
-        if !said.contains("answers, or did") {
+        if !said.contains("is reachable or was") {
             break said;
         }
         assert!(Instant::now() < until, "{said}");

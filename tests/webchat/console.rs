@@ -60,7 +60,7 @@ async fn l2_the_console_shows_a_group_and_kills_a_node_on_demand() {
     page.goto(&link).await.unwrap();
     let nodes = shows(&page, "#nodes", "n3").await;
     assert!(nodes.contains("n1") && nodes.contains("leader"), "{nodes}");
-    shows(&page, "#state", "stands 1 more failure").await;
+    shows(&page, "#state", "tolerates 1 more failure").await;
 
     // The link is spent, and without what it was changed for there is nothing to see.
     let client = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).build();

@@ -11,20 +11,20 @@ const POINTS: [(&str, &[&[&str]]); 4] = [
     (
         "detected",
         &[
-            &["the leader may be dead"],
-            &["told that a process is dead"],
+            &["the leader may have failed"],
+            &["a report that a process has exited"],
             // By its silence: the election timer, or the lease.
             &["leader changed", "leader=None"],
-            &["session ran out"],
+            &["session expired"],
         ],
     ),
     ("elected", &[&["leader changed", "state=Leader"]]),
     (
         "declared",
         &[
-            &["what it held passes on"],
-            &["the process before this one is dead"],
-            &["session ran out", "done=Ok"],
+            &["process declared dead"],
+            &["previous process as dead"],
+            &["session expired", "done=Ok"],
         ],
     ),
     ("granted", &[&["an outbox is this replica's now"]]),
@@ -61,10 +61,10 @@ mod tests {
         let died = "2026-01-01T00:00:00.100Z".parse::<jiff::Timestamp>().unwrap();
         let logs = [
             "2026-01-01T00:00:00.050000Z  INFO x: leader changed leader=Some(1) state=Leader\n\
-             2026-01-01T00:00:00.104000Z  INFO x: the leader may be dead: refused\n\
+             2026-01-01T00:00:00.104000Z  INFO x: the leader may have failed: refused\n\
              no line of ours: leader changed state=Leader\n"
                 .to_owned(),
-            "2026-01-01T00:00:00.103000Z  INFO x: told that a process is dead\n\
+            "2026-01-01T00:00:00.103000Z  INFO x: a report that a process has exited\n\
              2026-01-01T00:00:00.120000Z  INFO x: leader changed leader=Some(2) state=Leader\n\
              2026-01-01T00:00:00.110000Z  INFO x: leader changed leader=None state=Candidate\n"
                 .to_owned(),
@@ -73,7 +73,7 @@ mod tests {
         let found = since(died.into(), &logs);
         assert_eq!(found, [("detected", ms(3)), ("elected", ms(20))]);
         assert!(!are_whole(&found));
-        let passed = "2026-01-01T00:00:00.130Z  INFO x: session ran out session=7 done=Ok(())\n\
+        let passed = "2026-01-01T00:00:00.130Z  INFO x: session expired session=7 done=Ok(())\n\
                       2026-01-01T00:00:00.140Z DEBUG x: an outbox is this replica's now chat=c\n";
         let found = since(died.into(), &[passed.to_owned()]);
         assert_eq!(found, [("detected", ms(30)), ("declared", ms(30)), ("granted", ms(40))]);

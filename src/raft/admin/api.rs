@@ -68,7 +68,7 @@ pub(crate) async fn status(State(inner): State<Arc<NodeState>>) -> (HeaderMap, J
 /// A copy of the whole group as this node has it, written to its disk first.
 async fn backup(State(inner): State<Arc<NodeState>>) -> Result<Body, Problem> {
     let failed = |error: std::io::Error| {
-        let why = format!("the copy could not be written: {error}");
+        let why = format!("failed to write the backup: {error}");
         Problem::new(StatusCode::INSUFFICIENT_STORAGE, "no_copy", why)
     };
     let member = inner.member()?;
@@ -78,11 +78,13 @@ async fn backup(State(inner): State<Arc<NodeState>>) -> Result<Body, Problem> {
         member.applied(index).await
     };
     tokio::time::timeout(CATCH_UP_WITHIN, caught_up).await.map_err(|_| {
-        let why = "this node is behind the others and does not catch up; ask another";
+        let why = "this node is behind the others and did not catch up in time; use another node";
         Problem::new(StatusCode::GATEWAY_TIMEOUT, "not_caught_up", why).later(1000)
     })??;
     if member.disk.is_short() {
-        return Err(failed(std::io::Error::other("this node is short of room; ask another")));
+        return Err(failed(std::io::Error::other(
+            "this node is low on disk space; use another node",
+        )));
     }
     let (path, root) = (member.incoming_snapshot().map_err(failed)?, inner.options.dir.clone());
     let (disk, last) = (member.disk.clone(), member.state.snapshot());
@@ -91,8 +93,8 @@ async fn backup(State(inner): State<Arc<NodeState>>) -> Result<Body, Problem> {
         let bytes = last.map_or(0, |(_, bytes)| bytes) + bytes_below(&root.join("blobs"));
         if !disk.bears("a backup", bytes) {
             return Err(std::io::Error::other(format!(
-                "it has about {} MiB, and this node has no room for it; free some space, or ask \
-                 another",
+                "the backup needs about {} MiB, more than this node has free; free some disk \
+                 space or use another node",
                 bytes.div_ceil(1 << 20)
             )));
         }
@@ -143,7 +145,7 @@ async fn at_leader<Q: Serialize, A: DeserializeOwned>(
         Leader::Here => Ok(Turn::Mine(member)),
         Leader::Nobody => Err(member.no_quorum().into()),
         Leader::At(id, _) if headers.contains_key(HOP) => {
-            let message = format!("node {id} leads now");
+            let message = format!("the leader changed to node {id}");
             let status = StatusCode::SERVICE_UNAVAILABLE;
             Err(Problem::new(status, "not_leader", message).later(200))
         }
@@ -162,7 +164,7 @@ async fn pass<Q: Serialize, A: DeserializeOwned>(
     within: Duration,
 ) -> Result<A, Problem> {
     let lost = |why: String| {
-        let message = format!("the node at {address} did not answer: {why}; ask again");
+        let message = format!("the node at {address} did not respond: {why}; retry the request");
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "leader_lost", message).later(500)
     };
     let url = format!("http://{address}{path}");
@@ -181,8 +183,10 @@ async fn pass<Q: Serialize, A: DeserializeOwned>(
     }
     let problem = serde_json::from_slice::<Problem>(&body).map_err(|error| match status {
         StatusCode::NOT_FOUND => {
-            let why =
-                format!("the program of the node at {address} is too old for that; upgrade it");
+            let why = format!(
+                "the node at {address} runs a version that does not support this request; \
+                     upgrade it"
+            );
             Problem::new(status, "unknown_path", why)
         }
         _ => lost(error.to_string()),
@@ -198,7 +202,7 @@ fn check_address(address: &str) -> Result<(), Problem> {
     if port.is_some_and(|port| port > 0) && address.len() <= 256 {
         return Ok(());
     }
-    let message = format!("{address:?} is no HOST:PORT of a cluster listener");
+    let message = format!("invalid cluster address {address:?}: expected HOST:PORT");
     Err(Problem::new(StatusCode::BAD_REQUEST, "bad_address", message))
 }
 
@@ -260,8 +264,8 @@ async fn wait_for_vote(
             }
             if change::stays_learner(member, id) {
                 return Some(
-                    "it stays a learner: the number of voters stays odd, and it votes as soon as \
-                     another node joins or a voter leaves"
+                    "the node stays a learner to keep the number of voters odd; it becomes a \
+                     voter when another node joins or a voter leaves"
                         .to_owned(),
                 );
             }
@@ -270,8 +274,8 @@ async fn wait_for_vote(
     };
     tokio::time::timeout(Duration::from_millis(wait_ms), decided).await.map_err(|_| {
         let message = format!(
-            "node {id} was taken in and did not catch up within {wait_ms} ms; it becomes a voter \
-             once it has: start it, or see whether its address can be reached"
+            "node {id} was added but did not catch up within {wait_ms} ms; it becomes a voter \
+             when it has caught up: check that it is running and that its address is reachable"
         );
         Problem::new(StatusCode::GATEWAY_TIMEOUT, "not_caught_up", message).later(1000)
     })
@@ -333,7 +337,8 @@ const SNAPSHOT_AGAIN: Duration = Duration::from_secs(1);
 async fn snapshot(State(inner): State<Arc<NodeState>>) -> Result<Json<SnapshotAnswer>, Problem> {
     let member = inner.member()?;
     if member.disk.is_short() {
-        let why = "this node is short of room and builds no snapshot; make room, or ask another";
+        let why = "this node is too low on disk space to build a snapshot; free some disk space or use \
+             another node";
         return Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, "no_room", why));
     }
     let wanted = member.data().last_applied.map_or(0, |at| at.index());
@@ -345,7 +350,7 @@ async fn snapshot(State(inner): State<Arc<NodeState>>) -> Result<Json<SnapshotAn
             return Ok(Json(SnapshotAnswer { node_id: member.id(), index, bytes }));
         }
         if now - began > SNAPSHOT_WITHIN {
-            let why = "the snapshot is still being written; the node's log says if it fails";
+            let why = "the snapshot is still being written; check the node's log for errors";
             return Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "not_written", why).later(1000));
         }
         if asked.is_none_or(|asked| now - asked > SNAPSHOT_AGAIN) {
@@ -403,11 +408,11 @@ async fn declare_dead(
         Problem::new(StatusCode::BAD_REQUEST, "bad_process", error.to_string())
     })?;
     let member = inner.member()?;
-    tracing::info!(process = %dead, "told that a process is dead");
+    tracing::info!(process = %dead, "received a report that a process has exited");
     // Where it led, nothing can be committed before another does.
     member.suspicions.dead(dead);
     let sessions = member.state.read(|machine| machine.sessions_of(dead));
     death_report::declare(&member, dead, DECLARE_WITHIN).await?;
-    tracing::info!(process = %dead, sessions, "a process is dead; what it held passes on");
+    tracing::info!(process = %dead, sessions, "process declared dead; its leases and locks are released");
     Ok(Json(DeathAnswer { sessions }))
 }

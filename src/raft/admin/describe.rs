@@ -111,8 +111,8 @@ impl Node {
         self.inner.member().is_ok_and(|member| member.leader() == Leader::Here)
     }
 
-    /// How often this process has read all of its state on disk again, and how often it was not what
-    /// had been written (it is written anew, then). Once an hour.
+    /// Returns how many hourly integrity checks of the state on disk this process has run, and how
+    /// many of them found corruption. Corrupt state is rewritten from memory.
     pub fn scrubbed(&self) -> (u64, u64) {
         self.inner.member().map_or((0, 0), |member| member.state.scrubbed())
     }

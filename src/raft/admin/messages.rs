@@ -12,17 +12,17 @@ use crate::raft::membership::change::MembershipError;
 use crate::raft::types::Role;
 use crate::types::NodeId;
 
-/// The body of an error.
+/// The body of an error response from the `/cluster/*` API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
-    /// A code programs rely on.
+    /// A stable, machine-readable error code.
     pub error: String,
-    /// What is wrong and what to do, for people.
+    /// A human-readable description of the problem and its fix.
     pub message: String,
-    /// When to ask again.
+    /// How long to wait before retrying, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
-    /// Its HTTP status.
+    /// The HTTP status code.
     #[serde(skip)]
     pub status: u16,
 }
@@ -101,133 +101,138 @@ impl From<MembershipError> for Problem {
     }
 }
 
-/// `POST /cluster/join`.
+/// The request body of `POST /cluster/join`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct JoinRequest {
     /// The node's name.
     pub name: String,
-    /// `host:port` of its cluster listener.
+    /// The `host:port` of the node's cluster listener.
     pub address: String,
-    /// Made once and kept on its disk: the same nonce is the same node.
+    /// A random value stored on the node's disk. Requests with the same nonce refer to the same
+    /// node.
     pub nonce: Uuid,
-    /// Refused unless it is the id this nonce has: ids are never asked for.
+    /// The node's existing id, if any. The cluster allocates ids, so the request is rejected unless
+    /// this id already belongs to `nonce`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_id: Option<NodeId>,
-    /// The member it was before its data was lost.
+    /// The id that the node had before it lost its data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<NodeId>,
-    /// Waits so long for it to catch up and become a voter, where it can.
+    /// How long to wait, in milliseconds, for the node to catch up and, if eligible, become a
+    /// voter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
 }
 
-/// The answer to a join.
+/// The response to `POST /cluster/join`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinAnswer {
-    /// The group.
+    /// The id of the cluster.
     pub cluster_id: String,
     /// The node's id.
     pub node_id: NodeId,
-    /// What it is now.
+    /// The node's current role.
     pub role: Role,
-    /// Who votes.
+    /// The ids of the voters.
     pub voters: Vec<NodeId>,
-    /// All members.
+    /// All members of the cluster.
     pub nodes: Vec<NodeStatus>,
-    /// What else there is to say.
+    /// Additional information, such as why the node stays a learner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
 
-/// `POST /cluster/leave`.
+/// The request body of `POST /cluster/leave`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LeaveRequest {
-    /// Who leaves.
+    /// The node to remove.
     pub node_id: NodeId,
-    /// Log index of the membership the request was made for: refused where another came since.
+    /// The expected log index of the membership. The request is rejected if the membership has
+    /// changed since then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub membership: Option<u64>,
 }
 
-/// The answer to a leave.
+/// The response to `POST /cluster/leave`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaveAnswer {
-    /// Who left.
+    /// The node that was removed.
     pub node_id: NodeId,
-    /// Who votes now.
+    /// The ids of the voters after the change.
     pub voters: Vec<NodeId>,
-    /// Set where the group is weaker than it should be.
+    /// A warning if the remaining cluster has reduced failure tolerance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
 
-/// `POST /cluster/replace`.
+/// The request body of `POST /cluster/replace`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReplaceRequest {
-    /// The dead node. It leaves the group.
+    /// The failed node to remove from the cluster.
     pub node_id: NodeId,
-    /// Who takes its place: a member; the only one without a vote where nobody is named.
+    /// The member that replaces it. Defaults to the only learner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<NodeId>,
-    /// Log index of the membership the request was made for: refused where another came since.
+    /// The expected log index of the membership. The request is rejected if the membership has
+    /// changed since then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub membership: Option<u64>,
 }
 
-/// The answer to a replacement.
+/// The response to `POST /cluster/replace`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplaceAnswer {
-    /// Who left.
+    /// The node that was removed.
     pub node_id: NodeId,
-    /// Who has its place.
+    /// The node that replaced it.
     pub by: NodeId,
-    /// Who votes now.
+    /// The ids of the voters after the change.
     pub voters: Vec<NodeId>,
 }
 
-/// The answer to `POST /cluster/snapshot`.
+/// The response to `POST /cluster/snapshot`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotAnswer {
-    /// Whose it is.
+    /// The node that built the snapshot.
     pub node_id: NodeId,
-    /// The last log index that is in it.
+    /// The last log index included in the snapshot.
     pub index: u64,
-    /// Its size.
+    /// The size of the snapshot in bytes.
     pub bytes: u64,
 }
 
-/// `POST /cluster/yield-leader`; the body may be empty.
+/// The request body of `POST /cluster/yield-leader`. The body may be empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct YieldRequest {
-    /// Who is to lead; the voter that is furthest where nobody is named.
+    /// The new leader. Defaults to the most up-to-date voter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<NodeId>,
 }
 
-/// The answer to a yield.
+/// The response to `POST /cluster/yield-leader`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct YieldAnswer {
-    /// Who led.
+    /// The previous leader.
     pub from: NodeId,
-    /// Who leads.
+    /// The new leader.
     pub to: NodeId,
 }
 
-/// `POST /cluster/declare-dead`: whoever sends it has waited for the process.
+/// The request body of `POST /cluster/declare-dead`. The sender must have seen the process exit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeathReport {
-    /// The token of the process, in hexadecimal digits.
+    /// The process token, in hexadecimal.
     pub process: String,
 }
 
-/// The answer to a report, once the group has committed it.
+/// The response to `POST /cluster/declare-dead`, sent after the report is committed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeathAnswer {
-    /// How many sessions it had, as this node saw it.
+    /// The number of sessions that the process had, as seen by this node.
     pub sessions: usize,
 }

@@ -9,120 +9,128 @@ use crate::raft::storage::state::mark::StateMark;
 use crate::raft::types::Role;
 use crate::types::NodeId;
 
-/// A member, as this node sees it.
+/// The status of a cluster member, as seen by this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its cluster address.
+    /// The node's cluster address.
     pub address: String,
-    /// What it does.
+    /// The node's role.
     pub role: Role,
-    /// Whether this node spoke with it lately. Where `GET /cluster/status` says so, it also takes entries:
-    /// its disk is not full.
+    /// Whether this node has been in contact with the member recently. In `GET /cluster/status`,
+    /// `true` also means that the member accepts log entries, so its disk is not full.
     pub reachable: bool,
-    /// The level of commands its program knows, as it told this node; `None` where it has not. Two
-    /// followers do not talk to each other, so the leader's view is the whole one.
+    /// The highest protocol version that the member supports, or `None` if it has not reported one
+    /// to this node. Followers do not talk to each other, so only the leader knows every member's
+    /// version.
     #[serde(default)]
     pub level: Option<u32>,
-    /// For how many seconds the leader has not heard it, where it has not.
+    /// How many seconds the member has been unreachable from the leader, or `None` if it is
+    /// reachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gone_s: Option<u64>,
 }
 
-/// A live session.
+/// The status of a replica's live session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionStatus {
-    /// The replica's own name.
+    /// The replica's name.
     pub replica: String,
-    /// Its incarnation.
+    /// The incarnation number, which identifies this session of the replica.
     pub incarnation: u64,
-    /// The node it runs on.
+    /// The node that the replica runs on.
     pub node_id: NodeId,
-    /// What is left of its lease on this node's clock.
+    /// The time left on the lease, in milliseconds on this node's clock.
     pub valid_ms: u64,
-    /// Another incarnation that lives under the same replica id, where two processes certainly do:
-    /// give each a name of its own (guarantee A3, `ReplicaIdShared`).
+    /// Another live incarnation with the same replica id, if two processes are known to share it.
+    /// Give each replica a unique name. The bot reports this as the `ReplicaIdShared` event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shared_with: Option<u64>,
 }
 
-/// A held lead.
+/// A leader lease and its current holder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeadStatus {
-    /// `prefix/name`.
+    /// The name of the lease, as `namespace/name`.
     pub name: String,
-    /// The incarnation that holds it.
+    /// The incarnation that holds the lease.
     pub holder: u64,
-    /// Its fence.
+    /// The fencing token of the lease.
     pub fence: u64,
 }
 
-/// How many turns.
+/// The numbers of running and waiting turns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TurnCounts {
-    /// Granted.
+    /// The number of turns currently granted.
     pub held: u64,
-    /// Tickets waiting.
+    /// The number of tickets waiting for a turn.
     pub waiting: u64,
 }
 
-/// The whole picture.
+/// The status of a node and its cluster, as returned by `GET /cluster/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// The group's id; `None` before this node belongs to one. It stays while the node shuts down, and
-    /// while one whose data was set aside waits to be taken in again.
+    /// The cluster id, or `None` before this node has joined a cluster. It remains set during
+    /// shutdown, and while a node whose data was quarantined waits to rejoin.
     pub cluster_id: Option<String>,
-    /// This node's id; `None` as above.
+    /// This node's id, or `None` before it has joined a cluster.
     pub node_id: Option<NodeId>,
     /// This node's name.
     pub name: String,
-    /// What it does.
+    /// This node's role.
     pub role: Role,
-    /// The term it is in.
+    /// The current Raft term.
     pub term: u64,
-    /// Who leads, as far as it knows.
+    /// The current leader, if this node knows one.
     pub leader: Option<NodeId>,
-    /// The last log index it applied.
+    /// The last log index that this node has applied.
     pub applied: u64,
-    /// The last log index it knows committed.
+    /// The last log index that this node knows to be committed.
     pub committed: u64,
-    /// The last log index that is in a snapshot only: who is behind it is sent that.
+    /// The last log index removed by compaction. A follower that is further behind receives a
+    /// snapshot.
     #[serde(default)]
     pub purged: u64,
-    /// The last few marks.
+    /// The most recent state hashes, for comparing nodes.
     pub state_marks: Vec<StateMark>,
-    /// All members.
+    /// All members of the cluster.
     pub nodes: Vec<NodeStatus>,
-    /// Live sessions, locks left out.
+    /// The live sessions, excluding lock sessions.
     pub sessions: Vec<SessionStatus>,
-    /// Held leads.
+    /// The leader leases that are currently held.
     pub leads: Vec<LeadStatus>,
-    /// Turns.
+    /// The numbers of running and waiting turns.
     pub turns: TurnCounts,
-    /// The level of commands the group has agreed on; 0 before this node belongs to one.
+    /// The protocol version that the cluster has agreed on, or 0 before this node has joined one.
     #[serde(default)]
     pub command_level: u32,
-    /// Log index of the membership it sees. A leave that names it is refused once there is another one.
+    /// The log index of the current membership. A leave request that includes this index is
+    /// rejected if the membership has changed since.
     #[serde(default)]
     pub membership: Option<u64>,
-    /// How many more voters may fail before the group can decide nothing any more, as its leader sees
-    /// it; `None` where there is no leader, or one whose program does not say it.
+    /// How many more voters can fail before the cluster loses quorum, according to the leader.
+    /// `None` if there is no leader, or the leader's version does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure_tolerance: Option<u64>,
 }
 
 impl Status {
-    /// The failure tolerance in words, with the members that are gone: "stands 0 more failures: n3 has
-    /// been gone for 40 s".
+    /// Describes the failure tolerance and any unreachable members, for example "tolerates 0 more
+    /// failures: n3 has been unreachable for 40 s".
     pub fn stands(&self) -> Option<String> {
         let gone = self.nodes.iter().filter_map(|node| Some((node.name.as_str(), node.gone_s?)));
         self.failure_tolerance.map(|failures| liveness::in_words(failures, gone))
     }
 
-    /// Whether the group goes on without a node; if not, why.
+    /// Checks whether the cluster would keep its quorum without node `id`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an explanation if it would not.
     pub fn goes_on_without(&self, id: NodeId) -> Result<(), String> {
         let voters: Vec<_> = self.nodes.iter().filter(|node| node.role != Role::Learner).collect();
         let left: Vec<&str> = voters
@@ -132,13 +140,13 @@ impl Status {
             .collect();
         let majority = voters.len() / 2 + 1;
         if self.nodes.len() == 1 {
-            return Err("it is the only node, and nobody would serve".to_owned());
+            return Err("it is the only node, so no other node could serve requests".to_owned());
         }
         if voters.iter().all(|node| node.id != id) || left.len() >= majority {
             return Ok(());
         }
         Err(format!(
-            "{majority} of {} voters have to be there, and {} would be: {}",
+            "a quorum needs {majority} of {} voters, but only {} would remain: {}",
             voters.len(),
             left.len(),
             left.join(", ")
@@ -146,17 +154,18 @@ impl Status {
     }
 }
 
-/// Whether a node serves, for `/readyz` (guarantee K7).
+/// Whether a node is ready to serve requests, as reported by `/readyz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Readiness {
-    /// It has applied what was committed when it first heard of a leader after its start.
+    /// The node has applied everything that was committed when it first contacted a leader after
+    /// starting.
     pub caught_up: bool,
-    /// It hears a leader that has a majority.
+    /// The node is in contact with a leader that has a quorum.
     pub quorum: bool,
 }
 
 impl Readiness {
-    /// Both.
+    /// Returns `true` if the node has caught up and has a quorum.
     pub fn ready(self) -> bool {
         self.caught_up && self.quorum
     }

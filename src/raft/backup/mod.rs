@@ -53,7 +53,7 @@ fn stream(
         out.write_all(&bytes.to_le_bytes())?;
         match io::copy(&mut Read::by_ref(&mut file).take(bytes), out)? == bytes {
             true => Ok(()),
-            false => Err(invalid("a file became shorter while it was copied")),
+            false => Err(invalid("a file was truncated while it was being copied")),
         }
     })?;
     out.write_all(&0_u16.to_le_bytes())?;
@@ -85,7 +85,8 @@ pub(crate) fn read(from: &Path, root: Option<&Path>) -> io::Result<(SnapshotMeta
     from.read_exact(&mut magic).map_err(damaged)?;
     if magic != *MAGIC {
         return Err(invalid(
-            "it is no backup, or one of a newer version: use the program that wrote it",
+            "the file is not a backup, or was written by a newer version; use the version that \
+             wrote it",
         ));
     }
     read_files(&mut from, root).and_then(|()| snapshot::read(from, spill)).map_err(damaged)
@@ -97,7 +98,9 @@ fn damaged(error: io::Error) -> io::Error {
     if snapshot::is_newer(&error) || !matches!(error.kind(), InvalidData | UnexpectedEof) {
         return error;
     }
-    invalid(&format!("it is cut off or damaged ({error}); copy it again, or take another backup"))
+    invalid(&format!(
+        "the backup is truncated or corrupt ({error}); copy it again or take a new backup"
+    ))
 }
 
 fn read_files(from: &mut impl Read, root: Option<&Path>) -> io::Result<()> {
@@ -113,18 +116,22 @@ fn read_files(from: &mut impl Read, root: Option<&Path>) -> io::Result<()> {
         let mut bytes = [0; 8];
         from.read_exact(&mut bytes)?;
         let bytes = u64::from_le_bytes(bytes);
-        let name = String::from_utf8(name).map_err(|_| invalid("a file has no name"))?;
-        let (prefix, digest) =
-            name.split_once('/').ok_or_else(|| invalid("a file has no place"))?;
-        let digest: BlobId = digest.parse().map_err(|_| invalid("a file has no digest"))?;
+        let name = String::from_utf8(name)
+            .map_err(|_| invalid("a file name in the backup is not valid UTF-8"))?;
+        let (prefix, digest) = name
+            .split_once('/')
+            .ok_or_else(|| invalid("a file name in the backup has no namespace"))?;
+        let digest: BlobId = digest
+            .parse()
+            .map_err(|_| invalid("a file name in the backup has an invalid digest"))?;
         // It is not to lead out of the directory.
         if !prefix.starts_with("p-") || prefix.contains('/') {
-            return Err(invalid("a file lies elsewhere"));
+            return Err(invalid("a file name in the backup has an invalid namespace"));
         }
         let mut content = Vec::new();
         from.by_ref().take(bytes).read_to_end(&mut content)?;
         if BlobId::of(&content) != digest {
-            return Err(invalid("a file has another digest"));
+            return Err(invalid("a file in the backup does not match its digest"));
         }
         if let Some(root) = root {
             let dir = root.join("blobs").join(prefix);
@@ -137,7 +144,11 @@ fn read_files(from: &mut impl Read, root: Option<&Path>) -> io::Result<()> {
     }
 }
 
-/// Checks a copy; the last entry that is in it.
+/// Verifies a backup file and returns the index of the last log entry that it includes.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read, is corrupt or was written by a newer version.
 pub fn verify(path: &Path) -> io::Result<u64> {
     let (meta, _) = read(path, None)?;
     Ok(meta.last_log_id.map_or(0, |last| last.index))

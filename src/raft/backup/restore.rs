@@ -24,14 +24,14 @@ use crate::types::NodeId;
 /// Entries applied at once.
 const PAGE: u64 = 1_024;
 
-/// What became of it.
+/// The result of [`restore`] or [`recover`].
 #[derive(Clone, Debug)]
 pub struct Restored {
-    /// The new group.
+    /// The id of the new cluster.
     pub cluster_id: String,
-    /// The last entry that is in it.
+    /// The index of the last log entry that was restored.
     pub last: u64,
-    /// The members of the group before, where they are known.
+    /// The members of the previous cluster, if known.
     pub peers: Vec<KnownPeer>,
 }
 
@@ -52,7 +52,7 @@ impl Draft {
     fn new(path: PathBuf) -> Result<Self, NodeError> {
         // One that was killed has left its own.
         let _ = fs::remove_dir_all(&path);
-        fs::create_dir_all(&path).map_err(failed(&path, "creating it"))?;
+        fs::create_dir_all(&path).map_err(failed(&path, "creating the directory"))?;
         Ok(Self(path))
     }
 }
@@ -63,11 +63,19 @@ impl Drop for Draft {
     }
 }
 
-/// Makes a new group of a backup: this directory, which must be empty or not there, is its first member.
+/// Creates a new cluster from a backup, with `dir` as the data directory of its first node. `peer`
+/// is that node's name and cluster address.
+///
+/// # Errors
+///
+/// Fails if `dir` exists and is not empty, or if the backup cannot be read.
 pub async fn restore(backup: &Path, dir: &Path, peer: (&str, &str)) -> Result<Restored, NodeError> {
     let is_empty = fs::read_dir(dir).map_or(true, |mut found| found.next().is_none());
     if !is_empty {
-        let why = format!("{} is not empty; give a new --dir, or move it away", dir.display());
+        let why = format!(
+            "{} is not empty; choose a new --dir or move the directory away",
+            dir.display()
+        );
         return Err(NodeError::Options(why));
     }
     let draft = Draft::new(beside(dir, "restoring"))?;
@@ -78,15 +86,25 @@ pub async fn restore(backup: &Path, dir: &Path, peer: (&str, &str)) -> Result<Re
         .map_err(failed(backup, "reading the backup"))?;
     let restored = seed(&draft.0, &meta, &machine.freeze(), peer).await?;
     let _ = fs::remove_dir(dir);
-    fs::rename(&draft.0, dir).map_err(failed(dir, "giving it its name"))?;
+    fs::rename(&draft.0, dir).map_err(failed(dir, "renaming the new data directory"))?;
     Ok(restored)
 }
 
-/// Makes a new group of a member that is left over: with all that is in its log. What it was stays beside it.
+/// Creates a new cluster from a surviving node after permanent quorum loss. `peer` is the node's
+/// name and cluster address.
+///
+/// The new cluster includes every entry in the node's log. The old data directory is kept next to
+/// the new one.
+///
+/// # Errors
+///
+/// Fails if `dir` is in use or does not belong to a cluster member, or if the directory kept by an
+/// earlier recovery still exists.
 pub async fn recover(dir: &Path, peer: (&str, &str)) -> Result<Restored, NodeError> {
     let before = beside(dir, "before-recover");
     if before.exists() {
-        let why = format!("{} is there from before; move it away", before.display());
+        let why =
+            format!("{} is left over from an earlier recovery; move it away", before.display());
         return Err(NodeError::Options(why));
     }
     let (opened, peers) = {
@@ -101,24 +119,24 @@ pub async fn recover(dir: &Path, peer: (&str, &str)) -> Result<Restored, NodeErr
         };
         let opened = blocking(open).await?;
         let Some((log, state, identity)) = opened else {
-            let why = format!("{} belongs to no member of a group", dir.display());
+            let why = format!("{} does not belong to a cluster member", dir.display());
             return Err(NodeError::Options(why));
         };
         ((log, state), identity.peers)
     };
     let (log, state) = opened;
     let (meta, frozen) =
-        whole(log.clone(), state.clone()).await.map_err(failed(dir, "reading its log"))?;
+        whole(log.clone(), state.clone()).await.map_err(failed(dir, "reading the log"))?;
     state.close().await;
     log.close().await;
     drop((log, state));
     let draft = Draft::new(beside(dir, "recovering"))?;
     let restored = seed(&draft.0, &meta, &frozen, peer).await?;
-    fs::rename(dir, &before).map_err(failed(dir, "keeping what it was"))?;
-    fs::rename(&draft.0, dir).map_err(failed(dir, "giving it its name"))?;
+    fs::rename(dir, &before).map_err(failed(dir, "renaming the old data directory"))?;
+    fs::rename(&draft.0, dir).map_err(failed(dir, "renaming the new data directory"))?;
     if before.join("blobs").exists() {
         fs::rename(before.join("blobs"), dir.join("blobs"))
-            .map_err(failed(dir, "moving its files"))?;
+            .map_err(failed(dir, "moving the stored files"))?;
     }
     Ok(Restored { peers, ..restored })
 }
@@ -146,7 +164,9 @@ async fn seed(
     (name, address): (&str, &str),
 ) -> Result<Restored, NodeError> {
     let Some(last) = was.last_log_id else {
-        return Err(NodeError::Options("there is nothing in it".to_owned()));
+        return Err(NodeError::Options(
+            "there is no data to restore: no log entry has been applied".to_owned(),
+        ));
     };
     // Ids grow with the log, so that none is given twice.
     let node_id: NodeId = last.index + 1;
@@ -157,14 +177,15 @@ async fn seed(
         let nonce = dir.boot().join_nonce.as_u128();
         let peer = Peer { name: name.clone(), address, nonce, replaces: None };
         let nodes = BTreeMap::from([(node_id, peer)]);
-        let members = Membership::new(vec![BTreeSet::from([node_id])], nodes)
-            .map_err(|error| OpenError::io(&path, "naming its member")(io::Error::other(error)))?;
+        let members = Membership::new(vec![BTreeSet::from([node_id])], nodes).map_err(|error| {
+            OpenError::io(&path, "setting the membership")(io::Error::other(error))
+        })?;
         let meta = SnapshotMeta {
             last_log_id: Some(last),
             last_membership: StoredMembership::new(Some(last), members),
         };
         let written = Snapshots::open(&path, None)?.build(&meta, &state);
-        written.map_err(OpenError::io(&path, "writing its state"))?;
+        written.map_err(OpenError::io(&path, "writing the state"))?;
         let identity = Identity { cluster_id: env::uuid(), node_id, name, peers: Vec::new() };
         let cluster_id = identity.cluster_id;
         dir.stamp(identity)?;
@@ -177,15 +198,22 @@ async fn seed(
         log.purge(last).await?;
         log.save_vote(&Vote::new(term, node_id)).await
     };
-    written.await.map_err(failed(root, "beginning its log"))?;
+    written.await.map_err(failed(root, "creating the log"))?;
     log.close().await;
     Ok(Restored { cluster_id: cluster_id.to_string(), last: last.index, peers: Vec::new() })
 }
 
-/// The other members, as a directory that nobody has open remembers them.
+/// Returns the other cluster members recorded in a data directory.
+///
+/// # Errors
+///
+/// Fails if `dir` is in use or does not belong to a cluster member.
 pub fn known_peers(dir: &Path) -> Result<Vec<KnownPeer>, NodeError> {
     if !dir.join("identity").exists() {
-        let why = format!("{} belongs to no member of a group; name its --dir", dir.display());
+        let why = format!(
+            "{} does not belong to a cluster member; pass the node's data directory with --dir",
+            dir.display()
+        );
         return Err(NodeError::Options(why));
     }
     let identity = DataDir::open(dir, "recover")?.identity();

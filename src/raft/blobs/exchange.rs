@@ -68,7 +68,7 @@ async fn ask(
     peer: NodeId,
     question: &BlobQuestion,
 ) -> Result<BlobAnswer, BlobError> {
-    let unknown = || BlobError::new(format!("nobody knows where member {peer} is"));
+    let unknown = || BlobError::new(format!("the address of node {peer} is unknown"));
     let address = member.address_of(peer).ok_or_else(unknown)?;
     let asked =
         member.peers.call(TrafficClass::Snapshot, (peer, &address), PATH, question, PIECE_WITHIN);
@@ -76,7 +76,7 @@ async fn ask(
 }
 
 fn odd(peer: NodeId) -> BlobError {
-    BlobError::new(format!("member {peer} answered something else"))
+    BlobError::new(format!("node {peer} sent an unexpected response"))
 }
 
 /// Sends a file to a member that does not have it.
@@ -104,7 +104,7 @@ pub(crate) async fn send(
         match ask(member, peer, &question).await? {
             BlobAnswer::Yes => {}
             BlobAnswer::Full => {
-                return Err(BlobError::new(format!("member {peer} has no room on its disk")));
+                return Err(BlobError::new(format!("node {peer} is out of disk space")));
             }
             _ => return Err(odd(peer)),
         }
@@ -138,7 +138,7 @@ pub(crate) async fn fetch(
         }
     }
     let whole = env::off_thread(move || (BlobId::of(&found) == id).then_some(found)).await;
-    let damaged = || BlobError::new(format!("the file of member {peer} is damaged"));
+    let damaged = || BlobError::new(format!("the copy of the file on node {peer} is corrupt"));
     whole.map_err(BlobError::new)?.map(Some).ok_or_else(damaged)
 }
 
@@ -156,7 +156,9 @@ pub(crate) async fn blob(State(inner): State<Arc<NodeState>>, body: Body) -> Rpc
         BlobQuestion::Take { prefix, id, upload, bytes, offset, piece } => {
             let end = offset.saturating_add(piece.len() as u64);
             if bytes > BLOB_BYTES_MAX as u64 || end > bytes {
-                return Err(Refusal::Malformed { why: format!("a file of {bytes} bytes") });
+                return Err(Refusal::Malformed {
+                    why: format!("invalid size or range for a file of {bytes} bytes"),
+                });
             }
             if member.disk.is_there_for(bytes - offset) {
                 let taken = on_disk(move || {

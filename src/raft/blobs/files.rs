@@ -24,7 +24,7 @@ pub(crate) async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, BlobError> {
     let done = env::off_thread(work).await.map_err(BlobError::new)?;
-    done.map_err(|error| BlobError::new(format!("this node's disk: {error}")))
+    done.map_err(|error| BlobError::new(format!("disk error on this node: {error}")))
 }
 
 /// See the module. Cheap to clone.
@@ -106,7 +106,7 @@ impl BlobFiles {
         let path = self.gathering(prefix, upload);
         if BlobId::of_reader(File::open(&path)?)? != id {
             fs::remove_file(&path)?;
-            return Err(io::Error::new(ErrorKind::InvalidData, "the file came damaged"));
+            return Err(io::Error::new(ErrorKind::InvalidData, "the received file is corrupt"));
         }
         File::open(&path)?.sync_all()?;
         files::rename(&path, &self.path(prefix, id))
@@ -136,7 +136,7 @@ impl BlobFiles {
         if BlobId::of(&bytes) == id {
             return Ok(Some(bytes));
         }
-        tracing::error!(path = %path.display(), "a file is damaged; another member has it");
+        tracing::error!(path = %path.display(), "a stored file is corrupt; it will be read from another node");
         fs::remove_file(&path)?;
         Ok(None)
     }

@@ -43,7 +43,8 @@ impl Blobs for Node {
     async fn keep(&self, prefix: &Prefix, id: BlobId, bytes: Bytes) -> Result<(), BlobError> {
         let member = self.as_member()?;
         if !member.disk.is_there_for(bytes.len() as u64) {
-            let why = "this node's disk has no room for the file; free some space";
+            let why =
+                "this node does not have enough disk space for the file; free some disk space";
             return Err(BlobError::new(why));
         }
         let (files, own, of) = (self.inner.blobs.clone(), bytes.clone(), prefix.clone());
@@ -71,7 +72,8 @@ impl Blobs for Node {
                 Some((peer, Ok(()))) => _ = have.insert(peer),
                 Some((_, Err(error))) => why = error.why,
                 None => {
-                    let why = format!("too few members have the file, {} do: {why}", have.len());
+                    let why =
+                        format!("the file was stored on too few nodes ({}): {why}", have.len());
                     return Err(BlobError::new(why));
                 }
             }

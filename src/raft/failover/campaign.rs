@@ -97,7 +97,7 @@ pub(crate) async fn run(member: &Member, dead: Vote) {
             dead = dead.leader_id.voted_for,
             after_term = from.leader_id.term,
             before,
-            "electing another leader"
+            "electing a new leader"
         );
         let first = tokio::select! {
             biased;
@@ -119,7 +119,7 @@ pub(crate) async fn run(member: &Member, dead: Vote) {
         let Some(now) = member.vote().await else { return };
         from = now;
     }
-    tracing::warn!("no leader was elected at once; the election timer goes on");
+    tracing::warn!("fast failover did not elect a leader; waiting for the election timeout");
 }
 
 /// How many come before this node. Who suspected the leader said how far its log goes, and gets no more
@@ -152,9 +152,9 @@ async fn transfer(member: &Member, from: Vote, to: NodeId, within: Duration) {
     let request = TransferLeaderRequest::new(from, to, None);
     match tokio::time::timeout(within, member.raft.handle_transfer_leader(request)).await {
         Ok(Ok(Ok(()))) => {}
-        Ok(Ok(Err(error))) => tracing::debug!(%error, "not transferred"),
-        Ok(Err(error)) => tracing::debug!(%error, "not transferred"),
-        Err(_) => tracing::debug!("the vote is not on disk yet"),
+        Ok(Ok(Err(error))) => tracing::debug!(%error, "failed to transfer leadership"),
+        Ok(Err(error)) => tracing::debug!(%error, "failed to transfer leadership"),
+        Err(_) => tracing::debug!("the vote is not synced to disk yet"),
     }
 }
 

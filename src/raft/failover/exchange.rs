@@ -49,7 +49,7 @@ pub(crate) async fn ask(
             Some(opinion)
         }
         Err(error) => {
-            tracing::debug!(peer, %error, "a voter does not say whether it suspects the leader");
+            tracing::debug!(peer, %error, "failed to ask a voter whether it suspects the leader");
             None
         }
     }

@@ -89,7 +89,7 @@ pub(crate) async fn follow(member: &Member, vote: Vote) -> Infallible {
         match open(member, leader).await {
             Ok((process, stream)) => {
                 if greeted.is_some_and(|before| before != process) {
-                    suspect(member, vote, "another process answers in its place");
+                    suspect(member, vote, "a different process responds at its address");
                     return std::future::pending().await;
                 }
                 greeted = Some(process);
@@ -103,13 +103,13 @@ pub(crate) async fn follow(member: &Member, vote: Vote) -> Infallible {
                 }
             }
             Err(Failed::Refused) if greeted.is_some() => {
-                suspect(member, vote, "its connection ended and a new one is refused");
+                suspect(member, vote, "its connection closed and it refuses new ones");
                 // From now on only to see whether it is back.
                 pause = pause_max;
             }
-            Err(Failed::Refused) => tracing::debug!(leader, "the leader's address refuses"),
+            Err(Failed::Refused) => tracing::debug!(leader, "the leader refused the connection"),
             Err(Failed::Otherwise(why)) => {
-                tracing::debug!(leader, why, "no stream to the leader");
+                tracing::debug!(leader, why, "failed to open a stream to the leader");
                 member.suspicions.withdraw();
             }
         }
@@ -121,7 +121,7 @@ pub(crate) async fn follow(member: &Member, vote: Vote) -> Infallible {
 fn suspect(member: &Member, vote: Vote, why: &str) {
     if member.suspicions.suspect(vote) {
         let (leader, term) = (vote.leader_id.voted_for, vote.leader_id.term);
-        tracing::info!(leader, term, "the leader may be dead: {why}");
+        tracing::info!(leader, term, "the leader may have failed: {why}");
     }
 }
 
@@ -132,7 +132,7 @@ async fn open(
 ) -> Result<(ProcessToken, reqwest::Response), Failed> {
     let address = member
         .address_of(leader)
-        .ok_or_else(|| Failed::Otherwise("the membership does not name it".to_owned()))?;
+        .ok_or_else(|| Failed::Otherwise("the leader is not in the membership".to_owned()))?;
     let body = wire::seal(Kind::Request, &member.peers.header(leader), &Attend);
     let request = member.peers.requests().post(format!("http://{address}/raft/attend"));
     let greeted = async {
@@ -148,7 +148,7 @@ async fn open(
         Ok((process, response))
     };
     let within = member.timing.append;
-    let late = |_| Failed::Otherwise(format!("no hello within {within:?}"));
+    let late = |_| Failed::Otherwise(format!("no handshake within {within:?}"));
     tokio::time::timeout(within, greeted).await.map_err(late)?
 }
 
@@ -163,18 +163,18 @@ async fn hello(
         if let Some((length, rest)) = read.split_first_chunk::<4>() {
             let length = u32::from_le_bytes(*length) as usize;
             if length > HELLO_BYTES_MAX {
-                return Err(format!("a hello of {length} bytes"));
+                return Err(format!("the handshake is too large: {length} bytes"));
             }
             if let Some(frame) = rest.get(..length) {
                 break frame;
             }
         }
         let piece = response.chunk().await.map_err(|error| error.to_string())?;
-        read.extend_from_slice(&piece.ok_or("the stream ended before its hello")?);
+        read.extend_from_slice(&piece.ok_or("the stream ended before the handshake")?);
     };
     let (header, payload) = wire::open(Kind::Response, frame).map_err(|error| error.to_string())?;
     if header.from != leader {
-        return Err(format!("node {} answers", header.from));
+        return Err(format!("node {} responded instead of the leader", header.from));
     }
     member.peers.answered(&header).await.map_err(|refusal| refusal.to_string())?;
     let hello: Hello = wire::message(payload).map_err(|error| error.to_string())?;

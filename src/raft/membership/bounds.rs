@@ -33,16 +33,16 @@ pub(crate) async fn tend(member: Arc<Member>, told: Limits) {
             if let Err(error) = agree(&member, &command).await
                 && !std::mem::replace(&mut said, true)
             {
-                tracing::warn!(%error, "the bounds this node was started with do not hold yet");
+                tracing::warn!(%error, "this node's configured limits have not been applied to the cluster yet");
             }
         } else if member.command_level() >= command.level() {
             differed = differed.saturating_add(1);
             if differed >= LOOKS && !std::mem::replace(&mut said, true) {
                 tracing::warn!(
                     differences = differences(&held, &told),
-                    "the group's bounds are not those this node was started with; start all nodes \
-                     with the same dedupe_window and dedupe_ids, and set the others in \
-                     NodeOptions::machine of nodes that a program embeds"
+                    "the cluster's limits differ from this node's configuration; start all nodes \
+                     with the same dedupe_window and dedupe_ids, and for embedded nodes the same \
+                     NodeOptions::machine"
                 );
             }
         }
@@ -55,8 +55,9 @@ fn differences(held: &Limits, told: &Limits) -> String {
     let (held, told) = (serde_json::json!(held), serde_json::json!(told));
     let differing =
         held.as_object().into_iter().flatten().filter(|(name, value)| told[name] != **value);
-    let named =
-        differing.map(|(name, value)| format!("{name}: {value} in the group, {} here", told[name]));
+    let named = differing.map(|(name, value)| {
+        format!("{name}: {value} in the cluster, {} on this node", told[name])
+    });
     named.collect::<Vec<_>>().join("; ")
 }
 
@@ -67,7 +68,7 @@ async fn agree(member: &Member, command: &Command) -> Result<(), ExecuteError> {
     // Another may lead by now, and have been told others.
     if member.role() == Role::Leader {
         member.proposals.execute(command.clone(), None, deadline).await?;
-        tracing::info!(bounds = ?command, "the group keeps these bounds from now on");
+        tracing::info!(bounds = ?command, "updated the cluster's limits");
     }
     Ok(())
 }
@@ -81,7 +82,7 @@ mod tests {
         let told = Limits { idempotency_keys_max: 7, ..Limits::default() };
         assert_eq!(
             differences(&Limits::default(), &told),
-            "idempotency_keys_max: 100000 in the group, 7 here"
+            "idempotency_keys_max: 100000 in the cluster, 7 on this node"
         );
     }
 }

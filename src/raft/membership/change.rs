@@ -45,32 +45,34 @@ const CHANGE_WITHIN: Duration = Duration::from_secs(10);
 #[non_exhaustive]
 pub(crate) enum MembershipError {
     /// Ask this node.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader,
     /// Ids are the group's to give.
     #[error(
-        "node id {id} cannot be asked for: ids are allocated by the group and never reused; join without one"
+        "cannot request node id {id}: the cluster allocates ids and never reuses them; join \
+         without an id"
     )]
     IdNotFree {
         /// The id.
         id: NodeId,
     },
     /// No such member.
-    #[error("node {id} is no member of the group")]
+    #[error("node {id} is not a member of the cluster")]
     UnknownNode {
         /// The id.
         id: NodeId,
     },
     /// It is the last voter.
-    #[error(
-        "node {id} is the only voter; a group without one cannot decide anything: stop it instead"
-    )]
+    #[error("cannot remove node {id} because it is the only voter; stop it instead")]
     LastVoter {
         /// The id.
         id: NodeId,
     },
     /// Those that would be left do not answer.
-    #[error("without node {id} only {reachable} of {voters} voters answer; bring them back first")]
+    #[error(
+        "without node {id}, only {reachable} of {voters} voters would be reachable; restore the \
+         unreachable voters first"
+    )]
     WouldLoseQuorum {
         /// The id.
         id: NodeId,
@@ -81,7 +83,8 @@ pub(crate) enum MembershipError {
     },
     /// The membership is not the one the request was made for.
     #[error(
-        "the membership is at log index {found}, the request was made for {expected}; look again"
+        "the membership has changed: it is at log index {found}, but the request expected \
+         {expected}; check the status and retry"
     )]
     MembershipChanged {
         /// What the request names.
@@ -90,47 +93,45 @@ pub(crate) enum MembershipError {
         found: u64,
     },
     /// Nobody can take over.
-    #[error("no other voter answers; leadership stays with node {id}")]
+    #[error("no other voter is reachable; node {id} remains the leader")]
     NoSuccessor {
         /// The leader.
         id: NodeId,
     },
     /// Only a dead node is replaced.
     #[error(
-        "node {id} answers, or did a moment ago, so it is not replaced: stop it for good first, or take it out with \
-         `botmesh leave {id}`"
+        "cannot replace node {id} because it is reachable or was a moment ago; stop it \
+         permanently first, or remove it with `botmesh leave {id}`"
     )]
     Alive {
         /// The node.
         id: NodeId,
     },
     /// Nobody is there to take the place.
-    #[error(
-        "no node is there to take the place of node {id}; start one with `botmesh join`, and ask again"
-    )]
+    #[error("no node is available to replace node {id}; add one with `botmesh join` and retry")]
     NoNewcomer {
         /// The dead node.
         id: NodeId,
     },
     /// It is not known which one is meant.
-    #[error("any of the nodes {ids:?} could take the place; say which")]
+    #[error("any of the nodes {ids:?} could be the replacement; specify one")]
     SeveralNewcomers {
         /// Those that do not vote.
         ids: Vec<NodeId>,
     },
     /// The new one lacks what a voter needs.
-    #[error("node {id} has not caught up yet, or does not answer; ask again in a moment")]
+    #[error("node {id} has not caught up yet or is unreachable; retry in a moment")]
     NotCaughtUp {
         /// The new node.
         id: NodeId,
     },
     /// Too many members.
-    #[error("the group has {MEMBERS_MAX} members, the most it takes; let one leave first")]
+    #[error("the cluster already has the maximum of {MEMBERS_MAX} members; remove one first")]
     Full,
     /// It would not understand what the group has decided.
     #[error(
-        "the group uses commands of level {needs} and the node's program knows those up to level \
-         {knows}: start a newer version of it, and it will be taken in"
+        "the cluster uses protocol version {needs}, but the node supports only versions up to \
+         {knows}; upgrade the node so that it can join"
     )]
     ProgramTooOld {
         /// The group's level.
@@ -139,7 +140,7 @@ pub(crate) enum MembershipError {
         knows: u32,
     },
     /// It was tried and its outcome is open.
-    #[error("the change was not confirmed within {within:?}; look at the status and ask again")]
+    #[error("the change was not confirmed within {within:?}; check the status and retry")]
     Unconfirmed {
         /// How long was waited.
         within: Duration,
@@ -225,7 +226,7 @@ pub(super) async fn change(
             Err(MembershipError::Unconfirmed { within })
         }
         Err(_) => {
-            tracing::warn!(node_id = member.id(), "a membership change is not confirmed");
+            tracing::warn!(node_id = member.id(), "a membership change was not confirmed in time");
             Err(MembershipError::Unconfirmed { within })
         }
     }
@@ -279,7 +280,7 @@ pub(crate) async fn admit(
         // The index is lost, which costs nothing.
         Ok(Err(_)) | Err(_) => return Err(MembershipError::Unconfirmed { within }),
     };
-    tracing::info!(id, peer = %applicant.peer, "taking a node in");
+    tracing::info!(id, peer = %applicant.peer, "adding a node to the cluster");
     let added = ChangeMembers::AddNodes(BTreeMap::from([(id, applicant.peer)]));
     change(member, &seen, added, true).await?;
     Ok(id)
@@ -332,9 +333,7 @@ pub(crate) async fn leave(
     let (count, stands) = (left.len(), stand(left.len()));
     let warning = (stands < stand(before)).then(|| {
         let failures = if stands == 1 { "failure" } else { "failures" };
-        format!(
-            "{count} voters are left, which tolerate {stands} {failures}; let another node join"
-        )
+        format!("the {count} remaining voters tolerate {stands} {failures}; add another node")
     });
     Ok(Left { voters: left.into_iter().collect(), warning })
 }
@@ -366,7 +365,7 @@ pub(crate) async fn yield_leader(
         Some(to) => to,
         None => *furthest.ok_or(MembershipError::NoSuccessor { id: from })?,
     };
-    tracing::info!(from, to, "handing leadership on");
+    tracing::info!(from, to, "transferring leadership");
     let began = member.clock.now();
     while member.clock.now() - began < within {
         if member.raft.trigger().transfer_leader(to).await.is_err() {
@@ -447,7 +446,7 @@ pub(crate) async fn tend(member: Arc<Member>) {
             || seats.iter().any(|seat| !seat.votes || seat.presence != Presence::Ready)
             || autopilot::voters(member.id(), &seats).is_some();
         if busy && let Err(error) = tend_once(&member).await {
-            tracing::debug!(%error, "the membership stays as it is for now");
+            tracing::debug!(%error, "failed to adjust the membership; will retry");
         }
         if busy {
             tokio::time::sleep(TEND_EVERY).await;
@@ -497,7 +496,7 @@ pub(super) async fn adjust(
         let learners = seen.membership().learner_ids();
         let replaced: BTreeSet<NodeId> = learners.filter(is_replaced).collect();
         if !replaced.is_empty() {
-            tracing::info!(?replaced, "another node has the place of a member, which is let go");
+            tracing::info!(?replaced, "removing members that have been replaced");
             change(member, seen, ChangeMembers::RemoveNodes(replaced), true).await?;
         }
         return Ok(Adjusted::Done);
@@ -515,7 +514,7 @@ pub(super) async fn adjust(
     tracing::info!(
         ?get,
         ?lose,
-        "the votes change, so that the group stands more failures: [{}] vote, [{}] do no longer",
+        "changing voters to improve failure tolerance: promoting [{}], demoting [{}]",
         names(&get),
         names(&lose)
     );

@@ -103,7 +103,7 @@ async fn look(clients: &Clients, member: &Member, id: NodeId, claimed: &str) -> 
         let here = ask(clients, cluster, id, claimed).await;
         let gone = match ask(clients, cluster, id, &known).await {
             Found::Member { address, .. } if address.as_deref() != Some(claimed) => {
-                tracing::warn!(id, %known, claimed, "refused a copy of a member's directory");
+                tracing::warn!(id, %known, claimed, "rejected a node that runs on a copy of a member's data directory");
                 return Outcome::Copy(copied(id, &known));
             }
             Found::Member { .. } | Found::Other => true,
@@ -117,7 +117,7 @@ async fn look(clients: &Clients, member: &Member, id: NodeId, claimed: &str) -> 
             }
         };
         if gone {
-            tracing::info!(id, %known, claimed, "a member has another address now");
+            tracing::info!(id, %known, claimed, "a member has moved to a new address");
             if matches!(here, Found::Member { .. }) {
                 // Whoever asked may have given up, and asks again later.
                 member.peers.note_address(id, claimed);
@@ -131,9 +131,9 @@ async fn look(clients: &Clients, member: &Member, id: NodeId, claimed: &str) -> 
 /// Why a copy is refused, and what to do instead.
 pub(crate) fn copied(id: NodeId, original: &str) -> String {
     format!(
-        "node {id} runs at {original}, so this data directory is a copy of one that is in use. What \
-         was decided there since is missing here, and the copy will not be used. For another group \
-         start with an empty directory; to move the node, stop it first and copy its directory then"
+        "node {id} is running at {original}, so this data directory is a copy of one that is in \
+         use. The copy lacks newer commits and will not be used. To create another cluster, start \
+         with an empty directory. To move the node, stop it before you copy its directory"
     )
 }
 
@@ -213,7 +213,7 @@ pub(crate) async fn check(
         Ok(Some(Outcome::Copy(why))) => Err(Refusal::RestoredDirectory { why, copy: true }),
         Ok(None) | Err(_) => Err(Refusal::NotServing {
             why: format!(
-                "node {} is known at {known}; whether it has moved to {} is being looked into",
+                "node {} is registered at {known}; still checking whether it has moved to {}",
                 from.from, from.address
             ),
         }),

@@ -43,7 +43,7 @@ pub(crate) async fn refused(dir: &DataDir, why: String) -> NodeError {
     })
     .await;
     if let Ok(Err(error)) = done {
-        tracing::error!(%error, "the copy is not marked as one");
+        tracing::error!(%error, "failed to mark the data directory as a copy");
     }
     NodeError::Open(OpenError::Copied { dir: dir.root().to_owned(), why })
 }

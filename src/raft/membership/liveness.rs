@@ -59,10 +59,10 @@ impl Tolerance {
 /// In words: "stands 0 more failures: n3 has been gone for 40 s".
 pub(crate) fn in_words<'a>(failures: u64, gone: impl Iterator<Item = (&'a str, u64)>) -> String {
     let mut text =
-        format!("stands {failures} more failure{}", if failures == 1 { "" } else { "s" });
+        format!("tolerates {failures} more failure{}", if failures == 1 { "" } else { "s" });
     for (index, (name, secs)) in gone.enumerate() {
         text += if index == 0 { ": " } else { ", " };
-        text += &format!("{name} has been gone for {}", lasting(secs));
+        text += &format!("{name} has been unreachable for {}", lasting(secs));
     }
     text
 }
@@ -183,10 +183,9 @@ mod tests {
         for nothing in ["", "x", "1 3", "1 3=x"] {
             assert_eq!(Tolerance::read(&nothing.parse().unwrap()), None, "{nothing:?}");
         }
-        assert_eq!(in_words(1, [].into_iter()), "stands 1 more failure");
+        assert_eq!(in_words(1, [].into_iter()), "tolerates 1 more failure");
         let words = in_words(0, [("n3", 40), ("n4", 150)].into_iter());
-        let expected =
-            "stands 0 more failures: n3 has been gone for 40 s, n4 has been gone for 2 min";
+        let expected = "tolerates 0 more failures: n3 has been unreachable for 40 s, n4 has been unreachable for 2 min";
         assert_eq!(words, expected);
     }
 

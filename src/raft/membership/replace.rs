@@ -81,10 +81,10 @@ pub(crate) async fn replace(
             let voters = votes.len();
             return Err(MembershipError::WouldLoseQuorum { id: old, reachable, voters });
         }
-        tracing::info!(old, by, "a node takes the place of a dead one");
+        tracing::info!(old, by, "replacing a failed node");
         change(member, &seen, ChangeMembers::ReplaceAllVoters(votes), false).await?;
     } else {
-        tracing::info!(old, by, "a dead node, whose vote another has, leaves");
+        tracing::info!(old, by, "removing a failed node whose vote has already been reassigned");
         change(member, &seen, ChangeMembers::RemoveNodes(BTreeSet::from([old])), true).await?;
     }
     // An even number of voters may be left, where the new one had a vote already.

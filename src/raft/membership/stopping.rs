@@ -81,7 +81,10 @@ pub(crate) async fn prepare(member: &Member) {
         return member.prepared_stop.store(true, Ordering::Release);
     }
     if tokio::time::timeout(WITHIN, join(told, wait(member, &others))).await.is_err() {
-        tracing::warn!("the group was not ready for this node's stop in time; it stops anyway");
+        tracing::warn!(
+            "timed out waiting for the cluster to prepare for this node's shutdown; stopping \
+             anyway"
+        );
     }
     member.prepared_stop.store(true, Ordering::Release);
 }
@@ -91,7 +94,8 @@ async fn tell(member: &Member, id: NodeId) -> Option<Noted> {
     let address = member.address_of(id)?;
     let to = (id, address.as_str());
     let told = member.peers.call(TrafficClass::Beat, to, PATH, &Stopping, TELL_WITHIN).await;
-    told.inspect_err(|error| tracing::debug!(id, %error, "it was not told of the stop")).ok()
+    told.inspect_err(|error| tracing::debug!(id, %error, "failed to notify a node of the shutdown"))
+        .ok()
 }
 
 /// Waits for as long as the leader is about to change who votes.

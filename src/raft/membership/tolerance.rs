@@ -134,7 +134,10 @@ fn warn(
     let news = (failures, gone().map(|(id, _)| *id).collect::<Vec<_>>());
     if news.1.is_empty() {
         if warned.said.take().is_some() {
-            tracing::info!("all members answer; the group {}", in_words(failures, [].into_iter()));
+            tracing::info!(
+                "all members are reachable; the cluster {}",
+                in_words(failures, [].into_iter())
+            );
         }
         return;
     }
@@ -151,7 +154,7 @@ fn warn(
     let names: Vec<(String, u64)> = gone().map(|(id, secs)| (name(*id), secs.as_secs())).collect();
     let words = in_words(failures, names.iter().map(|(name, secs)| (name.as_str(), *secs)));
     tracing::warn!(
-        "the group {words}; start again what is missing, or let it go with `botmesh leave`"
+        "the cluster {words}; restart the unreachable nodes or remove them with `botmesh leave`"
     );
 }
 

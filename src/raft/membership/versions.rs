@@ -141,8 +141,8 @@ pub(crate) async fn tend(member: Arc<Member>) {
                 said = Some(least);
                 tracing::warn!(
                     node = least.node,
-                    "commands above level {agreed} are refused: node {} has announced level {}, \
-                     this one knows {}; start the newer version there too",
+                    "commands above protocol version {agreed} are rejected: node {} supports \
+                     version {} and this node supports {}; upgrade the older node",
                     least.node,
                     least.level,
                     levels.own
@@ -166,7 +166,9 @@ async fn raise(member: &Member) {
     let deadline = member.clock.now() + RAISE_WITHIN;
     let command = Command::RaiseLevel { level };
     match member.proposals.execute(command, None, deadline).await {
-        Ok(_) => tracing::info!(level, "the group uses commands up to this level from now on"),
-        Err(error) => tracing::debug!(level, %error, "the level is not raised yet"),
+        Ok(_) => tracing::info!(level, "raised the cluster's protocol version"),
+        Err(error) => {
+            tracing::debug!(level, %error, "failed to raise the protocol version; will retry")
+        }
     }
 }

@@ -49,13 +49,13 @@ pub(crate) fn check_expected(count: usize, peers: &[String], own: &str) -> Resul
     distinct.dedup();
     if count == 0 || distinct.len() != count || peers.len() != count {
         return Err(format!(
-            "--bootstrap-expect {count} needs exactly {count} different addresses in --peers; {} \
-             are given",
+            "--bootstrap-expect {count} needs exactly {count} distinct addresses in --peers, but \
+             got {}",
             distinct.len()
         ));
     }
     if !peers.iter().any(|peer| peer == own) {
-        return Err(format!("--peers does not name this node's own address {own}"));
+        return Err(format!("--peers must include this node's own address {own}"));
     }
     Ok(())
 }
@@ -151,7 +151,7 @@ async fn ask_to_join(
 /// Becomes the member the group said.
 async fn enter(inner: &Arc<NodeState>, answer: JoinAnswer) -> Result<(), NodeError> {
     let cluster_id = Uuid::parse_str(&answer.cluster_id)
-        .map_err(|error| NodeError::NotJoined { why: format!("the group's id: {error}") })?;
+        .map_err(|error| NodeError::NotJoined { why: format!("invalid cluster id: {error}") })?;
     let others = answer.nodes.into_iter().filter(|node| node.id != answer.node_id);
     let peers = others
         .map(|node| KnownPeer { node_id: node.id, name: node.name, address: node.address })
@@ -192,7 +192,7 @@ async fn look_at(inner: &NodeState, address: &str) -> Seen {
     match answered.await {
         Ok(Status { cluster_id: Some(id), .. }) => match Uuid::parse_str(&id) {
             Ok(id) => Seen::Grouped(id),
-            Err(error) => Seen::Silent(format!("its group's id: {error}")),
+            Err(error) => Seen::Silent(format!("invalid cluster id: {error}")),
         },
         Ok(Status { name, .. }) => Seen::Waiting(name),
         Err(why) => Seen::Silent(why),
@@ -217,8 +217,8 @@ pub(crate) async fn expect(inner: Arc<NodeState>, peers: Vec<String>) -> Result<
                 Seen::Waiting(name) => {
                     if let Some(same) = names.insert(name.clone(), address.clone()) {
                         let why = format!(
-                            "{same} and {address} are both named {name}; give each replica a name \
-                             of its own"
+                            "{same} and {address} are both named {name}; give each replica a \
+                             unique name"
                         );
                         return Err(NodeError::NotJoined { why });
                     }
@@ -238,9 +238,10 @@ pub(crate) async fn expect(inner: Arc<NodeState>, peers: Vec<String>) -> Result<
         if names.len() == peers.len() && first.as_ref() == Some(&inner.options.name) {
             return inner.found().await;
         }
-        let what = format!("no group yet, {} of {} expected nodes seen", names.len(), peers.len());
+        let what =
+            format!("no cluster yet, {} of {} expected nodes seen", names.len(), peers.len());
         if why.is_empty() {
-            why = format!("{} founds it", first.unwrap_or_default());
+            why = format!("waiting for {} to bootstrap the cluster", first.unwrap_or_default());
         }
         wait(&inner, &what, &why, &mut said).await;
     }
@@ -271,9 +272,9 @@ async fn compare_join_flag(inner: Arc<NodeState>, own: Uuid, addresses: Vec<Stri
         {
             tracing::warn!(
                 name = inner.options.name,
-                "--join {address} leads to group {other}, and this data directory is a member of \
-                 group {own}: the flag is ignored; to join the other group, start with an empty \
-                 directory"
+                "ignoring --join {address}: that node belongs to cluster {other}, but this data \
+                 directory belongs to cluster {own}; to join the other cluster, start with an \
+                 empty directory"
             );
             return;
         }
@@ -312,14 +313,17 @@ pub(crate) async fn announce(inner: Arc<NodeState>, member: Arc<Member>) {
                     if matches!(seen, Seen::Grouped(group) if group == member.peers.cluster) {
                         tracing::error!(
                             node_id = member.id(), dir = %inner.options.dir.display(),
-                            "this node was taken out of the group, which does not take it back: \
-                             stop it, and delete its data directory before it joins anew"
+                            "this node was removed from the cluster and cannot rejoin with its \
+                             current data; stop it and delete its data directory before joining \
+                             again"
                         );
                         return;
                     }
-                    tracing::debug!(%address, error, "not announced");
+                    tracing::debug!(%address, error, "failed to announce this node's address");
                 }
-                Err(NotTaken::Yet(error)) => tracing::debug!(%address, error, "not announced"),
+                Err(NotTaken::Yet(error)) => {
+                    tracing::debug!(%address, error, "failed to announce this node's address")
+                }
             }
         }
         tokio::time::sleep(ROUND).await;
@@ -331,7 +335,7 @@ async fn record_origin(inner: &NodeState) {
     let Ok(dir) = inner.dir() else { return };
     let address = inner.options.advertise.clone();
     if let Ok(Err(error)) = env::off_thread(move || dir.origin().record(&address)).await {
-        tracing::warn!(%error, "where this directory is was not written down");
+        tracing::warn!(%error, "failed to record this node's address in the data directory");
     }
 }
 

@@ -140,7 +140,11 @@ pub(crate) async fn watch(member: Arc<Member>, bound: u64) {
             return; // Raft has ended.
         }
         if todo.build && !member.disk.is_short() {
-            tracing::debug!(last, appended, "building a snapshot for the log's bytes");
+            tracing::debug!(
+                last,
+                appended,
+                "building a snapshot because the log reached its size limit"
+            );
             if !member.begin_snapshot().await {
                 return;
             }

@@ -28,8 +28,9 @@ fn warn_of_slow(member: &Member) -> bool {
     }
     let beat = Timing::beat_for(sync).as_millis();
     tracing::warn!(
-        "the disk takes {} ms for a sync, and an election may begin after {} ms: leaders will \
-         change without need; set beat = \"{beat}ms\" (--beat {beat}ms) on all nodes",
+        "a disk sync takes {} ms and the election timeout is {} ms, which causes unnecessary \
+         leader changes; set heartbeat_interval = \"{beat}ms\" (--heartbeat-interval {beat}ms) on \
+         all nodes",
         sync.as_millis(),
         timing.election_min.as_millis(),
     );
@@ -55,12 +56,12 @@ pub(crate) async fn watch(member: Arc<Member>) {
         }
         let stalled = member.log.stalled_for().filter(|stalled| *stalled > stall_max(&member));
         if let Some(stalled) = stalled {
-            tracing::warn!(?stalled, "the disk does not answer");
+            tracing::warn!(?stalled, "the disk is not responding");
         }
         if (is_short || stalled.is_some()) && member.leader() == Leader::Here {
             let within = member.timing.election_max * 3;
             if let Err(error) = change::yield_leader(&member, None, within).await {
-                tracing::debug!(%error, "leadership was not handed on");
+                tracing::debug!(%error, "failed to transfer leadership");
             }
         }
         tokio::time::sleep(LOOK_EVERY).await;

@@ -54,15 +54,22 @@ use crate::{supervise, watch};
 use options::NodeOptions;
 use shared::{NodeState, Phase};
 
-/// A node of a group. Clones are handles to the same one.
+/// A member of a Raft cluster. Clones are handles to the same node.
+#[doc(alias("cluster"))]
 #[derive(Clone, Debug)]
 pub struct Node {
     pub(crate) inner: Arc<NodeState>,
 }
 
 impl Node {
-    /// Opens a data directory and starts what it says, or what `options.start` says where it says
-    /// nothing yet. Does not wait for other nodes.
+    /// Opens the data directory and starts the node, without waiting for other nodes.
+    ///
+    /// If the directory already belongs to a member, that member restarts. Otherwise
+    /// [`NodeOptions::start`] determines how the node bootstraps or joins a cluster.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the options are invalid, the data directory cannot be used or Raft fails to start.
     pub async fn open(options: NodeOptions) -> Result<Self, NodeError> {
         check_name("node name", &options.name)
             .map_err(|error| NodeError::Options(error.to_string()))?;
@@ -96,7 +103,11 @@ impl Node {
         Ok(Self { inner })
     }
 
-    /// Returns once this node belongs to a group and has started Raft.
+    /// Waits until this node has joined a cluster and started Raft.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NodeError::NotJoined`] if that does not happen within `within`.
     pub async fn joined(&self, within: Duration) -> Result<(), NodeError> {
         let mut phase = self.inner.phase.subscribe();
         let settled = phase.wait_for(|phase| !matches!(phase, Phase::Seeking(_)));
@@ -104,9 +115,9 @@ impl Node {
             Ok(Ok(phase)) => match &*phase {
                 Phase::Member => return Ok(()),
                 Phase::Failed(why) => why.clone(),
-                Phase::Seeking(_) | Phase::Stopped => "it was shut down".to_owned(),
+                Phase::Seeking(_) | Phase::Stopped => "the node was shut down".to_owned(),
             },
-            Ok(Err(_)) => "it was shut down".to_owned(),
+            Ok(Err(_)) => "the node was shut down".to_owned(),
             Err(_) => match &*self.inner.phase.borrow() {
                 Phase::Seeking(why) => why.clone(),
                 _ => return Ok(()),
@@ -115,7 +126,8 @@ impl Node {
         Err(NodeError::NotJoined { why })
     }
 
-    /// `/raft/*` and `/cluster/*`. Every request has to carry the cluster secret.
+    /// Returns the router for `/raft/*` and `/cluster/*`. Every request must carry the cluster
+    /// secret.
     pub fn router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         let guard = from_fn_with_state(self.inner.clone(), demand_secret);
         routes::routes().merge(api::routes()).layer(guard).with_state(self.inner.clone())
@@ -130,21 +142,21 @@ impl Node {
             .send(TrafficClass::Forward, request.json(what).timeout(within))
             .await;
         if let Err(error) = told {
-            tracing::debug!(address, path, error = error.why(), "nobody has answered");
+            tracing::debug!(address, path, error = error.why(), "the node did not respond");
         }
     }
 
-    /// As the trait object the upper layers take.
+    /// Returns the node as the trait object that stores and coordinators are built from.
     pub fn as_group(&self) -> Arc<dyn Group> {
         Arc::new(self.clone())
     }
 
-    /// What it says of itself and its group.
+    /// Returns the status of this node and its view of the cluster.
     pub fn status(&self) -> Status {
         self.inner.status()
     }
 
-    /// Whether it serves.
+    /// Returns whether this node is ready to serve requests.
     pub fn readiness(&self) -> Readiness {
         match self.inner.member() {
             Ok(member) => Readiness {
@@ -155,9 +167,11 @@ impl Node {
         }
     }
 
-    /// Resolves when this node has halted at something it does not understand, with what and what to
-    /// do about it. It takes part no longer; nothing was passed over, and a newer version of the
-    /// program goes on from there.
+    /// Waits until this node halts on a log entry or snapshot that its version does not understand,
+    /// and returns a message with the cause and the fix.
+    ///
+    /// A halted node no longer participates in the cluster. It skips nothing, so a newer version
+    /// can resume from the same directory.
     pub async fn halted(&self) -> String {
         let Ok(member) = self.inner.member() else { return std::future::pending().await };
         let mut halted = member.state.watch_halted();
@@ -169,21 +183,24 @@ impl Node {
         }
     }
 
-    /// Commands waiting for a batch.
+    /// Returns the number of commands waiting to be proposed.
     pub fn commands_waiting(&self) -> usize {
         self.inner.member().map_or(0, |member| member.proposals.waiting())
     }
 
-    /// Hands leadership on where this node has it, and answers which node leads then.
+    /// Transfers leadership to another voter if this node is the leader, and returns the leader
+    /// after the attempt.
     pub async fn yield_leader(&self, within: Duration) -> Option<NodeId> {
         let member = self.inner.member().ok()?;
         change::yield_leader(&member, None, within).await.ok().map(|yielded| yielded.to)
     }
 
-    /// Says to the others that this node is about to stop, and returns once the group can do without
-    /// it: where it would lose its majority, others take the votes of those that are gone. The node
-    /// goes on serving. [`Node::shutdown`] does this by itself; whoever has to end its own work first
-    /// calls it at the beginning of that, since a stop may be cut short.
+    /// Notifies the other members that this node is about to stop, and waits until the cluster can
+    /// continue without it. If stopping would cost the cluster its quorum, the votes of unavailable
+    /// nodes are first reassigned. This node keeps serving requests.
+    ///
+    /// [`Node::shutdown`] calls this method. If you have other work to finish before shutdown, call
+    /// it before that work, because the process may be killed before it finishes.
     pub async fn prepare_stop(&self) {
         if self.inner.options.demote_on_stop
             && let Ok(member) = self.inner.member()
@@ -192,8 +209,8 @@ impl Node {
         }
     }
 
-    /// Whether another member that stops as well still has a session here: what its bot finishes needs a majority,
-    /// and that may need this node.
+    /// Returns `true` if another member that is also stopping still has a session. That member's
+    /// bot needs a quorum to finish its work, and the quorum may depend on this node.
     pub fn is_needed_for_a_stop(&self) -> bool {
         let Ok(member) = self.inner.member() else { return false };
         let status = self.status();
@@ -202,7 +219,8 @@ impl Node {
         status.sessions.iter().any(|session| stops(session.node_id) && reachable(session.node_id))
     }
 
-    /// Ends it: hands leadership on, stops, and lets the directory go.
+    /// Shuts the node down gracefully: transfers leadership, stops Raft and unlocks the data
+    /// directory.
     pub async fn shutdown(&self) {
         self.prepare_stop().await;
         if let Ok(member) = self.inner.member()
@@ -210,12 +228,12 @@ impl Node {
             && let Err(error) =
                 change::yield_leader(&member, None, member.timing.election_max * 3).await
         {
-            tracing::debug!(%error, "leadership was not handed on");
+            tracing::debug!(%error, "failed to transfer leadership");
         }
         self.inner.halt().await;
     }
 
-    /// Ends it as a crash would: nothing is handed on and nobody is told.
+    /// Stops the node as a crash would, without transferring leadership or notifying other nodes.
     #[cfg(feature = "test-util")]
     pub async fn crash(&self) {
         self.inner.halt().await;
@@ -328,9 +346,11 @@ impl Group for Node {
 }
 
 impl Node {
-    /// Resolves when another member has found that this node's data directory is a copy of one that is
-    /// in use, with where that is and what to do instead. It takes part no longer, and will not start
-    /// again on that directory.
+    /// Waits until another member detects that this node's data directory is a copy of one that is
+    /// in use, and returns a message with the original's address and the fix.
+    ///
+    /// The node then no longer participates in the cluster, and will not start from that directory
+    /// again.
     pub async fn copied(&self) -> String {
         let Ok(member) = self.inner.member() else { return std::future::pending().await };
         let mut copied = member.peers.watch_copied();

@@ -10,37 +10,38 @@ use crate::machine::{LEVEL, Limits};
 use crate::raft::transport::secret::Secret;
 use crate::tls::Tls;
 
-/// How a data directory that holds no member yet becomes one. A member that restarts ignores it
-/// (guarantee N2).
+/// How a node with a new data directory becomes a cluster member. An existing member ignores this
+/// option when it restarts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// It has to be a member already.
+    /// Requires the data directory to belong to a member already.
     Member,
-    /// Founds a group of one.
+    /// Bootstraps a new single-node cluster.
     Bootstrap,
-    /// Joins a group by one of these cluster addresses.
+    /// Joins an existing cluster through any of these cluster addresses.
     Join(Vec<String>),
-    /// Symmetric replicas (guarantee K2): nobody founds before all of them were seen.
+    /// Bootstraps a cluster from identically configured replicas, once all of them are reachable.
     Expect {
-        /// How many; as many as `peers`.
+        /// The expected number of nodes, which must equal the length of `peers`.
         count: usize,
-        /// Cluster addresses, the own included.
+        /// The cluster addresses of all nodes, including this one.
         peers: Vec<String>,
     },
 }
 
-/// The beat of the group. One unit scales all of it.
+/// Raft heartbeat and timeout settings. The constructors derive all of them from the heartbeat
+/// interval, which defaults to 50 ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// Distance of two heartbeats.
+    /// The interval between heartbeats.
     pub heartbeat: Duration,
-    /// The election timeout is random between this …
+    /// The lower limit of the randomized election timeout.
     pub election_min: Duration,
-    /// … and this.
+    /// The upper limit of the randomized election timeout.
     pub election_max: Duration,
-    /// How long one append may take, the follower's fsync included.
+    /// The timeout for replicating log entries, including the follower's fsync.
     pub append: Duration,
-    /// How long a connect may take.
+    /// The timeout for connecting to another node.
     pub connect: Duration,
 }
 
@@ -64,7 +65,7 @@ impl Timing {
         Self::from_heartbeat_interval(interval)
     }
 
-    /// The default beat, slowed by `factor` (for slow disks).
+    /// Returns the default timing multiplied by `factor`, for slow disks.
     pub fn scaled(factor: u32) -> Self {
         Self::from_heartbeat_interval(Duration::from_millis(50) * factor.max(1))
     }
@@ -89,27 +90,28 @@ impl Default for Timing {
     }
 }
 
-/// The bounds of a node that are its own, not the group's.
+/// Limits that apply to a single node rather than the whole cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeLimits {
-    /// Commands waiting for a batch, over all lanes (guarantee M3).
+    /// The maximum number of commands waiting to be proposed. Defaults to 16,384.
     pub commands_waiting_max: usize,
-    /// Log entries after which a snapshot is built.
+    /// The number of log entries after which a snapshot is built. Defaults to 50,000.
     pub snapshot_every: u64,
-    /// Bytes of log after which a snapshot is built, or a quarter of the last one if that is more;
-    /// 0 = entries alone decide.
+    /// The log size in bytes after which a snapshot is built, or a quarter of the last snapshot's
+    /// size if that is larger. If zero, only the entry count applies. Defaults to 64 MiB.
     pub snapshot_every_bytes: u64,
-    /// Log entries kept behind a snapshot, so that a follower slightly behind needs none.
+    /// The number of log entries retained after a snapshot, so that a follower that is slightly
+    /// behind can catch up from the log. Defaults to 20,000.
     pub entries_kept: u64,
-    /// Free bytes of the disk below which the node takes no entries and leads no longer; 0 = it is
-    /// not looked at (guarantee M4).
+    /// The free disk space in bytes below which the node rejects log entries and gives up
+    /// leadership. Zero disables the check. Defaults to 64 MiB.
     pub disk_low_water: u64,
-    /// The largest snapshot that is taken from a leader, in bytes.
+    /// The maximum size in bytes of a snapshot received from the leader. Defaults to 16 GiB.
     pub snapshot_bytes_max: u64,
 }
 
 impl NodeLimits {
-    /// The usual ones, with a snapshot after every so many entries.
+    /// Returns the default limits, with a snapshot after every `entries` log entries.
     pub fn snapshots_every(entries: u64) -> Self {
         Self {
             commands_waiting_max: 16_384,
@@ -128,38 +130,43 @@ impl Default for NodeLimits {
     }
 }
 
-/// What a node is opened with. `..NodeOptions::new(name, dir, advertise, secret)` fills the rest.
+/// Options for [`Node::open`](crate::raft::Node::open). Use `..NodeOptions::new(name, dir,
+/// advertise, secret)` to fill in the defaults.
 #[derive(Clone, Debug)]
 pub struct NodeOptions {
-    /// The operator's name for it, unique in the group.
+    /// The node's name, which must be unique in the cluster.
     pub name: String,
-    /// Its data directory; created if absent, locked while open.
+    /// The data directory. It is created if missing and locked while the node runs.
     pub dir: PathBuf,
-    /// `host:port` by which the others reach its cluster listener.
+    /// The `host:port` at which other nodes reach this node's cluster listener.
     pub advertise: String,
-    /// Host names of peers and what they are, as in a hosts file: these are not looked up.
+    /// Static addresses for peer host names, as in a hosts file. These names bypass DNS.
     pub hosts: Vec<(String, IpAddr)>,
     /// The cluster secret.
     pub secret: Secret,
-    /// Whether it encrypts what it says to its peers. Its own listener is served with the same
-    /// ([`crate::http::listen::serve_with`]).
+    /// The TLS configuration for connections to peers. Pass the same value to
+    /// [`serve_with`](crate::http::listen::serve_with) for this node's listener. Defaults to off.
     pub tls: Tls,
-    /// What an empty directory does.
+    /// How a node with an empty data directory becomes a member. Defaults to [`Start::Member`].
     pub start: Start,
-    /// By what it judges leases.
+    /// The clock used for leases. Defaults to the system clock.
     pub clock: Arc<dyn Clock>,
-    /// The beat.
+    /// The heartbeat interval and timeouts.
     pub timing: Timing,
-    /// Its own bounds.
+    /// The limits for this node.
     pub limits: NodeLimits,
-    /// How long a member may be silent before it loses its vote, where the group then stands more
-    /// failures; it gets it back once it answers. That of the node that leads holds. `None` = for ever.
+    /// How long a voter may be unreachable before it is demoted to learner, if that improves
+    /// failure tolerance. It is promoted again when it responds. The leader's value applies. `None`
+    /// disables demotion. Defaults to 60 seconds.
     pub demote_after: Option<Duration>,
-    /// Whether a shutdown that would cost the group its majority gives the node's vote back first.
+    /// Whether the node gives up its vote before a shutdown that would otherwise cost the cluster
+    /// its quorum. Defaults to `true`.
     pub demote_on_stop: bool,
-    /// The group's bounds, to be given to all nodes alike: those of the node that leads hold. They
-    /// are agreed by the log; a group that was founded by a program which knew no `SetLimits`, with
-    /// others than the default, is to build a snapshot before a node joins it.
+    /// The cluster-wide limits. Use the same value on all nodes: the leader's value is replicated
+    /// through the log.
+    ///
+    /// If the cluster was bootstrapped with non-default limits by a version that did not replicate
+    /// them, build a snapshot before adding a node.
     pub machine: Limits,
     /// The level of commands the node announces and applies (guarantee M5); less than all makes it behave
     /// like an older program, for tests of groups of mixed versions.
@@ -172,7 +179,7 @@ pub struct NodeOptions {
 }
 
 impl NodeOptions {
-    /// Options for a member that restarts, everything else by default.
+    /// Creates options for restarting an existing member, with defaults for everything else.
     pub fn new(
         name: impl Into<String>,
         dir: impl Into<PathBuf>,

@@ -79,9 +79,9 @@ impl NodeState {
             return Ok(member.clone());
         }
         let why = match &*self.phase.borrow() {
-            Phase::Seeking(why) => format!("it belongs to no group yet ({why})"),
+            Phase::Seeking(why) => format!("the node has not joined a cluster yet ({why})"),
             Phase::Failed(why) => why.clone(),
-            Phase::Member | Phase::Stopped => "it is shut down".to_owned(),
+            Phase::Member | Phase::Stopped => "the node is shut down".to_owned(),
         };
         Err(Unavailable::NotServing { why })
     }
@@ -102,7 +102,7 @@ impl NodeState {
 
     /// The data directory, until the shutdown.
     pub(crate) fn dir(&self) -> Result<DataDir, NodeError> {
-        let stopped = || NodeError::NotJoined { why: "it was shut down".to_owned() };
+        let stopped = || NodeError::NotJoined { why: "the node was shut down".to_owned() };
         self.dir.lock().clone().ok_or_else(stopped)
     }
 }

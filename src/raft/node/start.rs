@@ -55,8 +55,8 @@ impl NodeState {
         } else {
             lost = dir.identity().or(lost);
             if lost.is_none() {
-                let why = "its directory is quarantined and does not say who it was; move the \
-                           directory away and join with an empty one";
+                let why = "the data directory is quarantined and its former identity is unknown; move \
+                     the directory away and join with an empty one";
                 return Err(NodeError::NotJoined { why: why.to_owned() });
             }
         }
@@ -89,12 +89,12 @@ impl NodeState {
         lost: Identity,
         doubt: Option<String>,
     ) -> Result<(), NodeError> {
-        let why = doubt.as_deref().unwrap_or("its state was set aside");
+        let why = doubt.as_deref().unwrap_or("its state was quarantined");
         let addresses: Vec<String> = lost.peers.iter().map(|peer| peer.address.clone()).collect();
         if addresses.is_empty() {
             return Err(NodeError::NotJoined {
                 why: format!(
-                    "its data is damaged ({why}) and it knows no peer that has a copy; restore a \
+                    "the node's data is corrupt ({why}) and no known peer has a copy; restore a \
                      backup into an empty directory"
                 ),
             });
@@ -122,7 +122,7 @@ impl NodeState {
                 found = search => found,
             };
             if let Err(error) = found {
-                tracing::error!(%error, "this node did not become a member");
+                tracing::error!(%error, "this node failed to join the cluster");
                 inner.phase.send_replace(Phase::Failed(error.to_string()));
             }
         });
@@ -213,7 +213,7 @@ impl NodeState {
             incoming,
         }));
         let Identity { node_id, cluster_id, .. } = identity;
-        tracing::info!(node_id, %cluster_id, fresh, "member of a group");
+        tracing::info!(node_id, %cluster_id, fresh, "started as a cluster member");
         self.run(member);
         Ok(())
     }
@@ -253,7 +253,7 @@ impl NodeState {
         }
         self.tasks.close();
         if tokio::time::timeout(Duration::from_secs(5), self.tasks.wait()).await.is_err() {
-            tracing::warn!("some tasks of the node did not end");
+            tracing::warn!("some of the node's tasks did not stop in time");
         }
     }
 }

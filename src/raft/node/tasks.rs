@@ -71,7 +71,7 @@ async fn end_with_raft(member: Arc<Member>) {
         && !matches!(why, Fatal::Stopped)
         && member.state.halted().is_none()
     {
-        fatal("Raft has ended by itself", &why);
+        fatal("Raft stopped unexpectedly", &why);
     }
 }
 
@@ -85,7 +85,7 @@ async fn expire_sessions(inner: Arc<NodeState>, member: Arc<Member>) {
             inner.tasks.spawn(async move {
                 let command = Command::ExpireSession { session, seq };
                 let done = member.proposals.execute(command, None, deadline).await;
-                tracing::info!(%session, seq, ?done, "session ran out");
+                tracing::info!(%session, seq, ?done, "session expired");
             });
         }
     }
@@ -167,7 +167,7 @@ async fn follow_changes(inner: Arc<NodeState>, member: Arc<Member>) {
         if let Ok(dir) = inner.dir()
             && let Ok(Err(error)) = crate::env::off_thread(move || dir.remember_peers(peers)).await
         {
-            tracing::warn!(%error, "the peers were not written down");
+            tracing::warn!(%error, "failed to save the peer list");
         }
         if metrics.changed().await.is_err() {
             return;
@@ -200,7 +200,7 @@ async fn watch_quorum(member: Arc<Member>) {
                 if now - since >= QUORUM_GRACE && quiet {
                     let unreachable = unreachable(&member);
                     tracing::warn!(
-                        "no quorum {reachable}/{voters}: {unreachable} do not answer; start or \
+                        "no quorum {reachable}/{voters}: cannot reach {unreachable}; start or \
                          reconnect them"
                     );
                     said = Some(now);
@@ -208,7 +208,7 @@ async fn watch_quorum(member: Arc<Member>) {
             }
             _ => {
                 if said.take().is_some() {
-                    tracing::info!("quorum is back");
+                    tracing::info!("quorum restored");
                 }
                 missing_since = None;
             }

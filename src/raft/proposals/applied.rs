@@ -7,14 +7,14 @@ use crate::group::Wakeups;
 use crate::machine::{Batch, BatchReply, Effect, Machine};
 use crate::raft::time::session_expiry::SessionClock;
 
-/// Called by the state store, in log order, after the machine has applied and before anybody else
-/// can read the new state's successors. Short and without waiting: applies wait meanwhile.
+/// A hook that the state store calls in log order, after applying an entry and before any later
+/// state becomes readable. Implementations must return quickly, because they block the next entry.
 pub trait ApplyHook: Send + Sync + std::fmt::Debug + 'static {
-    /// One entry was applied: its callers are answered and its effects handed out.
+    /// Called after an entry is applied, to deliver its results and effects.
     fn applied(&self, index: u64, batch: &Batch, reply: BatchReply, effects: Vec<Effect>);
 
-    /// The state was replaced by a snapshot, or loaded at the start: nobody knows what was missed,
-    /// so everything that hangs on it is looked at again.
+    /// Called after the state is loaded at startup or replaced by a snapshot. Any number of entries
+    /// may have been skipped, so everything derived from the state must be refreshed.
     fn installed(&self, machine: &Machine);
 }
 

@@ -254,7 +254,9 @@ impl Lane {
                 callers.iter_mut().zip(replies).for_each(|(caller, reply)| caller.reply(reply));
             }
             BatchReply::Superseded { boot } => {
-                let why = format!("its data directory was opened again (boot {boot})");
+                let why = format!(
+                    "this node's data directory was reopened by another process (boot {boot})"
+                );
                 for caller in &mut callers {
                     let not = Unavailable::NotServing { why: why.clone() };
                     caller.tell(Err(ExecuteError::NotExecuted(not)));
@@ -262,7 +264,9 @@ impl Lane {
             }
             BatchReply::Forgotten | BatchReply::Gap { .. } => {
                 for caller in &mut callers {
-                    let lost = Unavailable::NotServing { why: "the answer was forgotten".into() };
+                    let lost = Unavailable::NotServing {
+                        why: "the result of the command is no longer available".into(),
+                    };
                     caller.tell(Err(ExecuteError::OutcomeUnknown(lost)));
                 }
             }

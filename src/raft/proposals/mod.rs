@@ -356,7 +356,7 @@ impl Proposals {
                     lane = number,
                     serial = batch.serial,
                     next,
-                    "the group lost a batch"
+                    "the cluster lost a batch of commands"
                 );
                 batch.serial = next;
                 proposal = Proposal::seal(&batch);
@@ -403,5 +403,5 @@ async fn gather(lane: &Lane) {
 }
 
 fn shutting_down() -> Unavailable {
-    Unavailable::NotServing { why: "it is shutting down".to_owned() }
+    Unavailable::NotServing { why: "the node is shutting down".to_owned() }
 }

@@ -47,7 +47,7 @@ impl Barriers {
             tokio::spawn(self.clone().run(ask));
         }
         answer.await.unwrap_or_else(|_| {
-            Err(Unavailable::NotServing { why: "it is shutting down".to_owned() })
+            Err(Unavailable::NotServing { why: "the node is shutting down".to_owned() })
         })
     }
 

@@ -14,19 +14,19 @@ use super::files::{OpenError, load, store};
 use crate::codec::Kind;
 use crate::types::NodeId;
 
-/// A boot of another node that contradicts what this one has seen of it: its directory was
-/// restored from a backup or copied, so it may have forgotten its vote.
+/// An error returned when another node's boot record contradicts an earlier one. The node's data
+/// directory was copied or restored from a backup, so it may have forgotten its vote.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "node {node_id} came with boot {found} after boot {known} was seen: its data directory was \
-     restored or copied; while the other members serve, wipe it and join as a new node"
+    "node {node_id} reported boot {found} after boot {known}, so its data directory was restored \
+     or copied; while the other members are available, delete the directory and join as a new node"
 )]
 pub struct RestoredDirectory {
-    /// The node.
+    /// The id of the affected node.
     pub node_id: NodeId,
-    /// The boot this node had recorded.
+    /// The boot counter that this node had recorded.
     pub known: u64,
-    /// The boot that came.
+    /// The boot counter that the other node reported.
     pub found: u64,
 }
 

@@ -52,43 +52,43 @@ use crate::types::{NodeId, ProcessToken};
 /// outlive its shutdown by a moment.
 const SAME_PROCESS_WAIT: Duration = Duration::from_secs(3);
 
-/// Another member, as the identity file remembers it: whom a quarantined node asks to be taken in
-/// again (guarantee K3).
+/// Another member, as recorded in the identity file. A quarantined node contacts these members to
+/// rejoin the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownPeer {
-    /// Its id.
+    /// The node's id.
     pub node_id: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// `host:port` of its cluster listener.
+    /// The `host:port` of the node's cluster listener.
     pub address: String,
 }
 
-/// Who a data directory is.
+/// The identity of the node that owns a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// Minted once per group (guarantee K2).
+    /// The cluster id, generated once at bootstrap.
     pub cluster_id: Uuid,
-    /// Allocated by the group, never reused (guarantee K3).
+    /// The node id, allocated by the cluster and never reused.
     pub node_id: NodeId,
-    /// The operator's name for the node.
+    /// The node name chosen by the operator.
     pub name: String,
     /// The other members, as last known.
     pub peers: Vec<KnownPeer>,
 }
 
-/// One opening of a data directory.
+/// Identifies one occasion on which a data directory was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Boot {
-    /// How often it has been opened, this time included.
+    /// How many times the directory has been opened, including this time.
     pub counter: u64,
-    /// Random, new at each opening: two copies of one directory differ in it.
+    /// A random value generated on each open, which distinguishes copies of a directory.
     pub nonce: Uuid,
-    /// Random, kept until the node has been admitted: a join that is asked twice is one join.
+    /// A random value retained until the node has joined, which makes join requests idempotent.
     pub join_nonce: Uuid,
 }
 
-/// An open data directory. Clones share it; it is let go with the last one.
+/// An open, locked data directory. The lock is released when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct DataDir {
     inner: Arc<Inner>,
@@ -116,17 +116,17 @@ impl Drop for Inner {
         let ended = self.occupancy.get_mut().take().map_or(Ok(()), |occupancy| occupancy.end());
         if let Err(error) = ended {
             // The next process would take this one for dead while it lives. It must not get in.
-            tracing::error!(%error, dir = %self.root.display(), "the directory stays locked");
+            tracing::error!(%error, dir = %self.root.display(), "failed to unlock the data directory");
             std::mem::forget(self.lock.take());
         }
     }
 }
 
 impl DataDir {
-    /// Opens, and where needed creates, a data directory, and raises its boot counter. `holder` is
-    /// what another process that tries the same is told.
+    /// Opens a data directory, creating it if necessary, and increments its boot counter. `holder`
+    /// describes this process in the error that other processes get when they try to open it.
     ///
-    /// A quarantined directory opens too: see [`DataDir::quarantined`]. Its log does not.
+    /// A quarantined directory can be opened, but its log cannot. See [`DataDir::quarantined`].
     pub fn open(root: &Path, holder: &str) -> Result<Self, OpenError> {
         permissions::create_dir_all(root)
             .map_err(OpenError::io(root, "creating the data directory"))?;
@@ -141,8 +141,8 @@ impl DataDir {
         if before.is_none() && identity.is_some() {
             return Err(OpenError::Damaged {
                 path: boot_path,
-                why: "the file is missing, so peers cannot tell this directory from an older \
-                      copy of it"
+                why: "the file is missing, so peers cannot distinguish this directory from an \
+                     older copy"
                     .to_owned(),
             });
         }
@@ -150,9 +150,10 @@ impl DataDir {
         if identity.is_none() && root.join("log").exists() && !root.join("quarantine").exists() {
             return Err(OpenError::Damaged {
                 path: root.join("identity"),
-                why: "the file is missing and the directory holds a log: a member's, which must \
-                      neither found a group nor join one as if it were new"
-                    .to_owned(),
+                why:
+                    "the file is missing, but the directory contains a member's log, so it cannot \
+                     bootstrap or join a cluster as a new node"
+                        .to_owned(),
             });
         }
         let boot = Boot {
@@ -175,12 +176,12 @@ impl DataDir {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Where it is.
+    /// Returns the path of the directory.
     pub fn root(&self) -> &Path {
         &self.inner.root
     }
 
-    /// This opening.
+    /// Returns the boot record created when the directory was opened.
     pub fn boot(&self) -> Boot {
         *self.inner.boot.lock()
     }
@@ -216,26 +217,26 @@ impl DataDir {
         self.inner.occupancy.lock().as_mut().map_or(Ok(()), Occupancy::declared)
     }
 
-    /// Who this was before its state was set aside, until a group has taken it in again. Such a
-    /// directory is empty and yet not a new node's: it must not found a group (guarantee K2), and the
-    /// group is to let its former self go.
+    /// Returns the identity that the directory had before [`DataDir::set_aside`], until the node
+    /// has rejoined. Such a directory is empty but not new: it must not bootstrap a cluster, and
+    /// the cluster must remove its former id.
     pub fn former(&self) -> Result<Option<Identity>, OpenError> {
         load(&self.inner.root.join("former"), Kind::Identity)
     }
 
-    /// Who it is; `None` before a group has admitted it.
+    /// Returns the node's identity, or `None` before it has joined a cluster.
     pub fn identity(&self) -> Option<Identity> {
         self.inner.identity.lock().clone()
     }
 
-    /// Why it must not be used, where that is so.
+    /// Returns the reason why the directory is quarantined, or `None` if it is usable.
     pub fn quarantined(&self) -> Result<Option<String>, OpenError> {
         load(&self.inner.root.join("quarantine"), Kind::Quarantine)
     }
 
-    /// Makes this the directory of a node that a group has admitted (or that founds one). The
-    /// empty log's marker comes first: from the moment the identity is there, a missing log means
-    /// a lost one.
+    /// Records the identity of a node that has joined or bootstrapped a cluster. The log marker is
+    /// written first, so that a directory with an identity but no log is always detected as data
+    /// loss.
     pub fn stamp(&self, identity: Identity) -> Result<(), OpenError> {
         let _one_writer = self.inner.identity_writer.lock();
         if let Some(known) = self.identity()
@@ -243,8 +244,8 @@ impl DataDir {
         {
             return Err(OpenError::Foreign {
                 dir: self.inner.root.clone(),
-                found: format!("node {} of group {}", known.node_id, known.cluster_id),
-                expected: format!("node {} of group {}", identity.node_id, identity.cluster_id),
+                found: format!("node {} of cluster {}", known.node_id, known.cluster_id),
+                expected: format!("node {} of cluster {}", identity.node_id, identity.cluster_id),
             });
         }
         Marker::create(&self.inner.root)?;
@@ -256,11 +257,11 @@ impl DataDir {
         match fs::remove_file(&former) {
             Ok(()) => files::sync_dir(root).map_err(OpenError::io(root, "syncing the directory")),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(OpenError::io(&former, "removing it")(error)),
+            Err(error) => Err(OpenError::io(&former, "removing the file")(error)),
         }
     }
 
-    /// Records the other members, for the day this node has to ask them for help.
+    /// Records the other members, so that this node can contact them if it has to rejoin.
     pub fn remember_peers(&self, peers: Vec<KnownPeer>) -> Result<(), OpenError> {
         let _one_writer = self.inner.identity_writer.lock();
         let Some(known) = self.identity().filter(|known| known.peers != peers) else {
@@ -273,8 +274,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Checks the boot another node shows against the ones seen of it, and records it durably:
-    /// only then may that node be answered.
+    /// Checks another node's boot record against earlier ones and stores it durably. This must
+    /// succeed before responding to that node.
     pub fn meet(
         &self,
         node_id: NodeId,
@@ -304,15 +305,15 @@ impl DataDir {
         origin::mark_copied(&self.inner.root, why)
     }
 
-    /// Stamps the directory as not to be used. The stamp stays until [`DataDir::set_aside`].
+    /// Marks the directory as unusable until [`DataDir::set_aside`] is called.
     pub fn quarantine(&self, why: &str) -> Result<(), OpenError> {
         tracing::error!(dir = %self.inner.root.display(), why, "data directory quarantined");
         store(&self.inner.root.join("quarantine"), Kind::Quarantine, why)
     }
 
-    /// Moves log, state, snapshots and identity out of the way, so that this directory can become
-    /// a new node's; returns who it was. Nothing is deleted: an operator may want to look. Log and
-    /// state must not be open.
+    /// Moves the log, state, snapshots and identity aside so that a new node can use the directory,
+    /// and returns the former identity. Nothing is deleted, so an operator can inspect the old
+    /// data. The log and state must be closed.
     pub fn set_aside(&self) -> Result<Option<Identity>, OpenError> {
         let root = &self.inner.root;
         let _one_writer = self.inner.identity_writer.lock();
@@ -344,7 +345,7 @@ impl DataDir {
             match fs::rename(&from, aside.join(name)) {
                 Ok(()) => {}
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                Err(error) => return Err(OpenError::io(&from, "setting it aside")(error)),
+                Err(error) => return Err(OpenError::io(&from, "moving it aside")(error)),
             }
             files::sync_dir(root).map_err(OpenError::io(root, "syncing the directory"))?;
         }

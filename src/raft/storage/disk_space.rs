@@ -107,7 +107,7 @@ impl DiskSpace {
         let free = match self.free() {
             Ok(free) => free,
             Err(error) => {
-                tracing::warn!(%error, "the free space of {} is not known", self.root.display());
+                tracing::warn!(%error, "failed to read the free disk space of {}", self.root.display());
                 return self.is_short();
             }
         };
@@ -117,11 +117,11 @@ impl DiskSpace {
         if is_short && !was_short {
             tracing::error!(
                 free, needed = self.enough(), dir = %self.root.display(),
-                "the disk is nearly full: this node takes no entries and leads no longer; free \
-                 some space, it goes on by itself"
+                "the disk is nearly full, so this node rejects log entries and gives up \
+                 leadership; free some disk space and it resumes automatically"
             );
         } else if was_short && !is_short {
-            tracing::info!(free, dir = %self.root.display(), "there is room on the disk again");
+            tracing::info!(free, dir = %self.root.display(), "enough disk space is available again");
         }
         self.keep_ballast(is_short, free);
         is_short
@@ -142,7 +142,7 @@ impl DiskSpace {
             Ok(())
         };
         if let Err(error) = kept {
-            tracing::warn!(%error, "the ballast of {} is not as it should be", path.display());
+            tracing::warn!(%error, "failed to update the reserved disk space in {}", path.display());
         }
     }
 
@@ -180,7 +180,7 @@ impl DiskSpace {
         if !self.refused.swap(!bears, Ordering::Relaxed) && !bears {
             tracing::warn!(
                 bytes, needed, dir = %self.root.display(),
-                "there is no room on the disk for {what}; free some space"
+                "not enough disk space for {what}; free some disk space"
             );
         }
         bears
@@ -196,8 +196,8 @@ impl DiskSpace {
         let free = self.short.load(Ordering::Acquire);
         (free != u64::MAX).then(|| Unavailable::NotServing {
             why: format!(
-                "its disk is nearly full: {} MiB are free at {}, {} MiB have to be; free some \
-                 space, it goes on by itself",
+                "the disk is nearly full: {} MiB free at {}, {} MiB required; free some disk \
+                 space and the node resumes automatically",
                 free >> 20,
                 self.root.display(),
                 self.enough() >> 20
@@ -232,7 +232,7 @@ pub(crate) async fn opened<T: Send + 'static>(
         match env::off_thread(open.clone()).await {
             Ok(Err(error)) if error.is_full() => {
                 if tries.is_multiple_of(WAITS_AGAIN) {
-                    tracing::error!(%error, "the node waits for room on its disk, then it goes on");
+                    tracing::error!(%error, "the node is paused until disk space is available");
                 }
                 tries += 1;
                 // DiskSpace is kept back for this, too. Whoever opens the directory makes it anew.
@@ -263,7 +263,7 @@ mod tests {
         assert!(disk.is_short());
         assert!(!dir.path().join("ballast").exists());
         let why = disk.unavailable_reason().unwrap().to_string();
-        assert!(why.contains("nearly full") && why.contains("free some space"), "{why}");
+        assert!(why.contains("nearly full") && why.contains("free some disk space"), "{why}");
 
         let disk = DiskSpace::new(dir.path(), 0);
         assert!(!disk.is_short());

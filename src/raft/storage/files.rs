@@ -16,86 +16,86 @@ use crate::codec;
 use crate::codec::Kind;
 use crate::permissions;
 
-/// Why a data directory could not be opened.
+/// An error returned when a data directory cannot be opened.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("{}: {doing} failed: {source}", path.display())]
     Io {
-        /// The file or directory.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// What was tried.
+        /// The operation that failed.
         doing: &'static str,
-        /// What the system says.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Another process, or an earlier node of this one, has it open.
+    /// Another process, or another node in this process, has the directory open.
     #[error(
-        "{} is in use by process {pid} ({holder}); stop that one, or give this one a data \
-         directory of its own",
+        "{} is in use by process {pid} ({holder}); stop that process or use a different data \
+         directory",
         dir.display()
     )]
     InUse {
-        /// The data directory.
+        /// The path of the data directory.
         dir: PathBuf,
-        /// The process that holds it; 0 where it did not say.
+        /// The id of the process that holds the lock, or 0 if unknown.
         pid: u32,
-        /// What that process calls itself.
+        /// That process's description of itself.
         holder: String,
     },
-    /// It cannot be trusted: damaged, or behind what this node has acknowledged. A node must
-    /// neither vote nor serve from it.
+    /// The data is corrupt or lacks entries that this node acknowledged. The node must not vote or
+    /// serve requests from it.
     #[error(
-        "{} is quarantined: {why}; the node can rejoin under a new id, and the old state is kept \
-         aside",
+        "{} is quarantined: {why}; the node can rejoin under a new id, and its old data is kept \
+         for inspection",
         dir.display()
     )]
     Quarantined {
-        /// The data directory.
+        /// The path of the data directory.
         dir: PathBuf,
-        /// What was found.
+        /// The problem that was detected.
         why: String,
     },
-    /// A newer program wrote it; nothing of it is damaged.
+    /// The data is intact but was written by a newer version.
     #[error(
-        "{} holds the state of a newer version: {why}; install that version and start it here, it \
-         goes on where that one stopped",
+        "{} was written by a newer version: {why}; install that version and start it on this \
+         directory to resume",
         dir.display()
     )]
     Newer {
-        /// The data directory.
+        /// The path of the data directory.
         dir: PathBuf,
-        /// How that shows.
+        /// The evidence of a newer version.
         why: String,
     },
-    /// It is a copy of a directory that was in use elsewhere. Nothing was changed there.
+    /// The directory is a copy of one that was in use elsewhere. The original is unaffected.
     #[error("{}: {why}", dir.display())]
     Copied {
-        /// The data directory.
+        /// The path of the data directory.
         dir: PathBuf,
-        /// Where the original was found, and what to do instead.
+        /// The address of the original, and the fix.
         why: String,
     },
-    /// A file that tells who this node is cannot be read.
+    /// A file that identifies this node is missing or corrupt.
     #[error(
         "{}: {why}; restore the file, or move the directory away and join as a new node",
         path.display()
     )]
     Damaged {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem with the file.
         why: String,
     },
-    /// It is another node's or another group's.
+    /// The directory belongs to another node or cluster.
     #[error("{} belongs to {found}, not to {expected}; use the directory of {expected}", dir.display())]
     Foreign {
-        /// The data directory.
+        /// The path of the data directory.
         dir: PathBuf,
-        /// Whose it is.
+        /// The node that the directory belongs to.
         found: String,
-        /// Whose it should be.
+        /// The node that it was expected to belong to.
         expected: String,
     },
 }
@@ -109,7 +109,7 @@ impl OpenError {
 
     /// There is no room for what opening it writes. That is no damage, and waits for whoever makes some.
     pub(crate) fn full(path: &Path, doing: &'static str) -> Self {
-        let why = "there is no room on the disk; free some space, nothing is damaged";
+        let why = "not enough disk space; free some disk space (no data is damaged)";
         Self::io(path, doing)(io::Error::new(io::ErrorKind::StorageFull, why))
     }
 
@@ -147,8 +147,8 @@ pub(crate) fn free_bytes(dir: &Path) -> io::Result<u64> {
 /// Ends the process: what this node holds in memory and what is on its disk may differ from here
 /// on, and a failed sync must not be tried again (the kernel has dropped the pages).
 pub(crate) fn fatal(what: &str, error: &dyn std::fmt::Display) -> ! {
-    tracing::error!(%error, "{what}; the process ends here rather than acknowledge what may be lost");
-    eprintln!("botmesh: {what}: {error}; ending the process, nothing after this was acknowledged");
+    tracing::error!(%error, "{what}; exiting to avoid acknowledging writes that may be lost");
+    eprintln!("botmesh: {what}: {error}; exiting, no later write was acknowledged");
     std::process::abort()
 }
 

@@ -69,10 +69,10 @@ impl Occupancy {
     /// Records this process as the one that has the directory open. `lock` is held by it.
     pub(crate) fn begin(root: &Path, lock: &File, own: ProcessToken) -> Result<Self, OpenError> {
         let path = root.join("process");
-        let place = place(lock).map_err(OpenError::io(&path, "finding out which lock is held"))?;
+        let place = place(lock).map_err(OpenError::io(&path, "identifying the lock file"))?;
         // Damaged, it proves nothing; that is no reason not to start.
         let before: Option<Record> = load(&path, Kind::Process).unwrap_or_else(|error| {
-            tracing::warn!(%error, "the process before this one is not known");
+            tracing::warn!(%error, "failed to read the record of the previous process");
             None
         });
         let mut predecessors = match before {

@@ -134,7 +134,7 @@ impl Marker {
             self.sequence += 1;
             let bytes = encode(self.sequence, &durable, tail);
             let path = self.path.display();
-            assert!(bytes.len() <= SLOT_BYTES, "{path}: a slot outgrew its sector");
+            assert!(bytes.len() <= SLOT_BYTES, "{path}: a marker slot exceeds its sector");
             let at = (self.sequence % 2) * SLOT_BYTES as u64;
             self.file.write_all_at(&bytes, at)?;
             self.file.sync_data()?;

@@ -44,7 +44,7 @@ impl Origin {
         let path = root.join("origin");
         // Damaged, it proves nothing; then others are asked.
         let recorded = load(&path, Kind::Origin).unwrap_or_else(|error| {
-            tracing::warn!(%error, "where this directory was is not known");
+            tracing::warn!(%error, "failed to read the directory's previous address");
             None
         });
         let place = place(lock).ok().filter(LockIdentity::is_certain);

@@ -153,7 +153,7 @@ impl Trouble {
             Self::System(error) => Err(OpenError::io(dir, "opening the database")(error)),
             Self::Other(why) if has_room() => Ok(why),
             trouble => {
-                tracing::warn!(%trouble, dir = %dir.display(), "a database cannot be opened");
+                tracing::warn!(%trouble, dir = %dir.display(), "failed to open a database");
                 Err(OpenError::full(dir, "opening the database"))
             }
         }

@@ -87,9 +87,9 @@ impl Snapshots {
                     break;
                 }
                 Err(error) => {
-                    tracing::error!(%error, path = %path.display(), "damaged snapshot set aside");
+                    tracing::error!(%error, path = %path.display(), "moved a corrupt snapshot aside");
                     let aside = path.with_extension("damaged");
-                    fs::rename(&path, &aside).map_err(OpenError::io(&path, "setting it aside"))?;
+                    fs::rename(&path, &aside).map_err(OpenError::io(&path, "moving it aside"))?;
                 }
             }
         }
@@ -118,7 +118,7 @@ impl Snapshots {
             && !self.is_damaged.swap(true, Ordering::Relaxed)
         {
             let path = file.path.display();
-            tracing::error!(%error, %path, "the snapshot is damaged and is built again; look at the disk");
+            tracing::error!(%error, %path, "the snapshot is corrupt and will be rebuilt; check the disk");
         }
     }
 
@@ -198,7 +198,7 @@ impl Snapshots {
     ) -> io::Result<Machine> {
         let (found, machine) = self.load(&received.path, waits)?;
         if found != *meta {
-            return Err(invalid("the snapshot is not the one that was announced"));
+            return Err(invalid("the snapshot does not match the announced metadata"));
         }
         let beside = files::beside(&self.path(meta));
         if received.path.parent() != Some(&self.dir) {
@@ -279,7 +279,7 @@ fn head(from: &mut impl Read) -> io::Result<SnapshotMeta> {
     from.read_exact(&mut len)?;
     let len = u32::from_le_bytes(len) as usize;
     if len > HEAD_BYTES_MAX {
-        return Err(invalid("the snapshot's head is longer than any can be"));
+        return Err(invalid("the snapshot header is too long"));
     }
     let mut bytes = vec![0; len];
     from.read_exact(&mut bytes)?;
@@ -348,7 +348,7 @@ impl Check {
 }
 
 fn not_whole() -> io::Error {
-    invalid("the snapshot's checksum is wrong, or it is cut off")
+    invalid("the snapshot is truncated or has an invalid checksum")
 }
 
 fn check_end(mut from: Summed<impl Read>) -> io::Result<()> {

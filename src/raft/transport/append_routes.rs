@@ -104,16 +104,16 @@ pub(super) async fn open_stream(
         let connection = match upgrade.await {
             Ok(upgraded) => Connection::new(TokioIo::new(upgraded)),
             Err(error) => {
-                tracing::debug!(from, %error, "a connection for log entries did not come about");
+                tracing::debug!(from, %error, "failed to open a replication connection");
                 return;
             }
         };
         match serve(&node, connection, secret.as_ref(), from).await {
-            Ok(why) => tracing::debug!(from, "a connection for log entries has ended: {why}"),
+            Ok(why) => tracing::debug!(from, "replication connection closed: {why}"),
             Err(FrameError::Io(error)) => {
-                tracing::debug!(from, %error, "a connection for log entries broke");
+                tracing::debug!(from, %error, "replication connection failed");
             }
-            Err(error) => tracing::warn!(from, %error, "closed a connection for log entries"),
+            Err(error) => tracing::warn!(from, %error, "closed a replication connection after a protocol error"),
         }
     }));
     let upgraded = [(CONNECTION, "upgrade"), (UPGRADE, PROTOCOL)];
@@ -130,10 +130,10 @@ async fn serve(
     let mut reply = Vec::new();
     loop {
         let Ok(frame) = tokio::time::timeout(SILENT_MAX, connection.read()).await else {
-            return Ok("nothing came any more");
+            return Ok("idle timeout");
         };
         let Some(Frame { kind, number, notes, body }) = frame? else {
-            return Ok("the leader has closed it");
+            return Ok("closed by the leader");
         };
         if kind != FrameKind::Append {
             return Err(FrameError::Unexpected { found: kind });
@@ -156,7 +156,7 @@ async fn serve(
                 wire::seal_onto(Kind::Response, &header, &response, &mut reply);
             }
             Err(refusal) => {
-                tracing::debug!(from, %refusal, "refused a message");
+                tracing::debug!(from, %refusal, "rejected a message");
                 frames::begin(FrameKind::Refusal, number, &Notes::default(), &mut reply);
                 serde_json::to_writer(&mut reply, &refusal).map_err(std::io::Error::from)?;
             }

@@ -119,7 +119,7 @@ impl AppendStream {
                 Some(Sent { number: self.number, until })
             }
             Ok(Err(error)) => {
-                tracing::debug!(to, %error, "the connection for log entries has ended");
+                tracing::debug!(to, %error, "replication connection closed");
                 None
             }
             Err(_) => None,
@@ -143,7 +143,7 @@ impl AppendStream {
                 Err(error) => break error,
             }
         };
-        tracing::debug!(address = open.address, error = %ended, "the connection for log entries has ended");
+        tracing::debug!(address = open.address, error = %ended, "replication connection closed");
         self.close();
         None
     }
@@ -203,7 +203,7 @@ async fn open(peers: Arc<Peers>, to: NodeId, address: String) -> Result<Open, Du
         .header(UPGRADE, PROTOCOL)
         .body(wire::seal(Kind::Request, &peers.header(to), &OpenStream));
     let failed = |why: &str| {
-        tracing::debug!(to, address, why, "no connection for log entries");
+        tracing::debug!(to, address, why, "failed to open a replication connection");
         AGAIN
     };
     let response = peers.send(TrafficClass::Attend, request).await;
@@ -211,7 +211,11 @@ async fn open(peers: Arc<Peers>, to: NodeId, address: String) -> Result<Open, Du
     match response.status() {
         StatusCode::SWITCHING_PROTOCOLS => {}
         StatusCode::NOT_FOUND => {
-            tracing::debug!(to, address, "an older program: it gets log entries as requests");
+            tracing::debug!(
+                to,
+                address,
+                "the peer runs an older version; replicating with HTTP requests"
+            );
             return Err(AGAIN_OLDER);
         }
         status => return Err(failed(status.as_str())),

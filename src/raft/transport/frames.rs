@@ -57,15 +57,15 @@ impl FrameKind {
 pub(crate) enum FrameError {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("the connection ended within a frame, after {came} bytes of it")]
+    #[error("the connection closed after {came} bytes of a frame")]
     CutOff { came: usize },
-    #[error("a frame of {bytes} bytes is too large; {FRAME_BYTES_MAX} is the most")]
+    #[error("a frame of {bytes} bytes exceeds the limit of {FRAME_BYTES_MAX}")]
     TooLarge { bytes: usize },
-    #[error("a frame of the unknown kind {found}: the other node may run a newer version")]
+    #[error("unknown frame kind {found}; the other node may run a newer version")]
     UnknownKind { found: u8 },
-    #[error("a frame that is {found:?} came where it has no place")]
+    #[error("unexpected {found:?} frame")]
     Unexpected { found: FrameKind },
-    #[error("a frame contradicts itself in its {part}")]
+    #[error("malformed frame: invalid {part}")]
     Malformed { part: &'static str },
 }
 

@@ -142,7 +142,7 @@ pub(crate) enum CallError {
         why: String,
     },
     /// The peer refused it: it was certainly not executed.
-    #[error("{address} refuses: {refusal}")]
+    #[error("{address} rejected the request: {refusal}")]
     Refused {
         /// Who.
         address: String,
@@ -150,7 +150,7 @@ pub(crate) enum CallError {
         refusal: Refusal,
     },
     /// It may have been executed.
-    #[error("{address} did not answer within {within:?}")]
+    #[error("{address} did not respond within {within:?}")]
     Timeout {
         /// Who.
         address: String,
@@ -158,7 +158,7 @@ pub(crate) enum CallError {
         within: Duration,
     },
     /// It may have been executed.
-    #[error("the answer of {address} is lost: {why}")]
+    #[error("no valid response from {address}: {why}")]
     Broken {
         /// Who.
         address: String,
@@ -455,11 +455,11 @@ impl Peers {
         let (header, payload) =
             wire::open(Kind::Response, body).map_err(|error| broken(error.to_string()))?;
         if header.from != to {
-            return Err(broken(format!("node {} answered for node {to}", header.from)));
+            return Err(broken(format!("node {} responded instead of node {to}", header.from)));
         }
         let answered = tokio::time::timeout(within, self.answered(&header)).await;
         let answered = answered
-            .map_err(|_| broken("the disk is too slow to record who has answered".to_owned()))?;
+            .map_err(|_| broken("timed out recording the peer's boot on disk".to_owned()))?;
         answered.map_err(|refusal| broken(refusal.to_string()))?;
         self.levels.heard(header.from, header.nonce, said);
         self.clocks.heard(&header, clock);
@@ -483,7 +483,7 @@ impl Peers {
                 }
                 if let Refusal::RestoredDirectory { why, copy } = &refusal {
                     if self.doubt.set(why.clone()).is_ok() {
-                        tracing::error!(%address, why, "a peer refuses this data directory");
+                        tracing::error!(%address, why, "a peer rejected this data directory");
                     }
                     if *copy {
                         self.is_copy(why).await;

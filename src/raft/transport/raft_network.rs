@@ -299,7 +299,7 @@ async fn body(
         return Ok(head.into());
     }
     if snapshots.whole().is_none() {
-        return Err(std::io::Error::other("it is damaged, and is being built again"));
+        return Err(std::io::Error::other("the snapshot is corrupt and is being rebuilt"));
     }
     let source = tokio::fs::File::open(&file.path).await;
     let source = source.inspect_err(|error| snapshots.report(file, error))?;

@@ -103,7 +103,7 @@ async fn forward(
     // leader stamps it, not the sender.
     let mut batch = asked.question.open()?;
     if batch.client.node != asked.from.from {
-        let why = format!("a batch of node {} came from another", batch.client.node);
+        let why = format!("a batch from node {} was sent by a different node", batch.client.node);
         return Err(Refusal::Malformed { why });
     }
     asked.member.peers.askers.note(asked.from.from);
@@ -122,7 +122,7 @@ async fn forward(
 fn drop_late_renewals(member: &Member, commands: &mut [Command], age: Duration) {
     for command in commands {
         if member.lease_renewed(command).is_some_and(|lease| age > renewal_age_max(lease)) {
-            tracing::debug!(?command, ?age, "a renewal that comes too late");
+            tracing::debug!(?command, ?age, "ignoring a lease renewal that arrived too late");
             *command = Command::Noop;
         }
     }
@@ -138,27 +138,29 @@ async fn snapshot(State(inner): State<Arc<NodeState>>, body: Body) -> RpcResult 
         if let Some((length, rest)) = buffer.split_first_chunk::<4>() {
             let length = u32::from_le_bytes(*length) as usize;
             if length > HEAD_BYTES_MAX {
-                return Err(Refusal::Malformed { why: format!("a head of {length} bytes") });
+                return Err(Refusal::Malformed {
+                    why: format!("the snapshot header is too large: {length} bytes"),
+                });
             }
             if rest.len() >= length {
                 break length;
             }
         }
         let piece = tokio::time::timeout(Duration::from_secs(5), stream.next()).await;
-        let piece = piece.map_err(failed)?.ok_or_else(|| failed("the snapshot has no head"))?;
+        let piece = piece.map_err(failed)?.ok_or_else(|| failed("the snapshot has no header"))?;
         buffer.extend_from_slice(&piece.map_err(failed)?);
     };
     let asked = RpcRequest::<SnapshotStart>::open(&inner, &buffer[4..4 + head]).await?;
     let start = &asked.question;
     has_room(&asked.member)?;
     if start.bytes > inner.options.limits.snapshot_bytes_max {
-        let why = format!("a snapshot of {} bytes is over this node's limit", start.bytes);
+        let why = format!("a snapshot of {} bytes exceeds this node's limit", start.bytes);
         return Err(Refusal::Malformed { why });
     }
     let (disk, bytes) = (asked.member.disk.clone(), start.bytes);
     let bears = env::off_thread(move || disk.bears("the leader's snapshot", bytes)).await;
     if !bears.map_err(failed)? {
-        let why = format!("its disk has no room for a snapshot of {bytes} bytes");
+        let why = format!("not enough disk space for a snapshot of {bytes} bytes");
         return Err(Refusal::NotServing { why });
     }
     let path = asked.member.incoming_snapshot().map_err(failed)?;

@@ -20,38 +20,39 @@ const BYTES_MAX: usize = 1024;
 /// Accepted at a time: the one in use, the one before it, the one after it.
 const ACCEPTED_MAX: usize = 3;
 
-/// Why a secret was not taken.
+/// An error returned when a cluster secret is invalid or cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SecretError {
     /// The file could not be read.
-    #[error("reading the cluster secret from {} failed: {source}", path.display())]
+    #[error("failed to read the cluster secret from {}: {source}", path.display())]
     Read {
-        /// The file.
+        /// The path of the secret file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// Too short or too long.
+    /// The secret is too short or too long.
     #[error("the cluster secret has {bytes} bytes; use {BYTES_MIN} to {BYTES_MAX}")]
     Length {
-        /// Its length, in bytes.
+        /// The length of the secret in bytes.
         bytes: usize,
     },
-    /// It could not be carried in a header.
+    /// The secret contains a character that is not allowed in an HTTP header.
     #[error(
-        "the cluster secret holds a blank, control or non-ASCII character; use printable ASCII"
+        "the cluster secret contains whitespace, a control character or a non-ASCII character; \
+         use printable ASCII"
     )]
     Character,
-    /// Too many lines in its file.
-    #[error("{found} cluster secrets are too many, one a line; use at most {ACCEPTED_MAX}")]
+    /// The secret file has too many lines.
+    #[error("the file contains {found} cluster secrets (one per line); use at most {ACCEPTED_MAX}")]
     TooMany {
-        /// How many.
+        /// The number of secrets in the file.
         found: usize,
     },
 }
 
-/// The secret all nodes of a group share. Clones change together.
+/// The secret shared by all nodes of a cluster. Renewing it affects all clones.
 #[derive(Clone)]
 pub struct Secret {
     /// What it was made of.
@@ -62,7 +63,7 @@ pub struct Secret {
 }
 
 impl Secret {
-    /// Checks and takes a secret.
+    /// Validates `text` and creates a secret from it.
     ///
     /// ```
     /// use botmesh::raft::Secret;
@@ -95,15 +96,15 @@ impl Secret {
         }
     }
 
-    /// Reads a secret from a file. Each line is one that is accepted, and the first is the one in use; white
-    /// space around them does not count.
+    /// Reads secrets from a file, one per line. All of them are accepted, and the first is used for
+    /// outgoing requests. Surrounding whitespace is ignored.
     pub fn from_file(path: &Path) -> Result<Self, SecretError> {
         let text = std::fs::read_to_string(path)
             .map_err(|source| SecretError::Read { path: path.to_owned(), source })?;
         Self::of(text.lines().map(str::trim).filter(|line| !line.is_empty()))
     }
 
-    /// Takes over what another accepts and uses, for all clones.
+    /// Replaces the accepted and active secrets with those of `other`, in all clones.
     pub fn renew(&self, other: &Self) {
         let accepted = other.accepted();
         *self.accepted.write() = accepted;
@@ -120,23 +121,23 @@ impl Secret {
         self.accepted.read().first().unwrap_or(&self.text).clone()
     }
 
-    /// A fresh random secret.
+    /// Generates a random secret.
     pub fn random() -> Self {
         let text = format!("{}{}", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple());
         Self::new(text).expect("a random secret is printable and long enough")
     }
 
-    /// The secret that this was made of, to be written to its file.
+    /// Returns the text that this secret was created from, for writing to a secret file.
     pub fn reveal(&self) -> &str {
         &self.text
     }
 
-    /// What a request carries in `Authorization`.
+    /// Returns the value of the `Authorization` header for outgoing requests.
     pub fn bearer(&self) -> String {
         format!("Bearer {}", self.in_use())
     }
 
-    /// Whether this `Authorization` header opens the door.
+    /// Returns `true` if this `Authorization` header carries an accepted secret.
     pub fn admits(&self, authorization: Option<&[u8]>) -> bool {
         let Some(given) = authorization.and_then(|header| {
             let (scheme, token) = header.split_at_checked(7)?;

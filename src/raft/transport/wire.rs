@@ -42,7 +42,10 @@ pub(crate) struct Header {
 #[non_exhaustive]
 pub(crate) enum Refusal {
     /// Another group's.
-    #[error("wrong cluster: this node belongs to group {ours}, the message to {theirs}")]
+    #[error(
+        "wrong cluster: this node belongs to cluster {ours}, but the message is for cluster \
+         {theirs}"
+    )]
     WrongCluster {
         /// The group of the node that refuses.
         ours: Uuid,
@@ -50,7 +53,7 @@ pub(crate) enum Refusal {
         theirs: Uuid,
     },
     /// Another node's.
-    #[error("wrong node: this is node {ours}, the message is for node {meant}")]
+    #[error("wrong node: this is node {ours}, but the message is for node {meant}")]
     WrongNode {
         /// The node that refuses.
         ours: NodeId,
@@ -67,13 +70,13 @@ pub(crate) enum Refusal {
         copy: bool,
     },
     /// The receiver is not a member (yet, any more), or shuts down.
-    #[error("this node does not serve: {why}")]
+    #[error("this node is unavailable: {why}")]
     NotServing {
         /// In words.
         why: String,
     },
     /// It does not decode, or is of another format version.
-    #[error("the message does not decode: {why}")]
+    #[error("failed to decode the message: {why}")]
     Malformed {
         /// In words.
         why: String,

@@ -229,7 +229,9 @@ pub(crate) fn assemble<E>(
     let parsed = match open(value) {
         Ok((head, body)) if head.part == 0 && head.first == first => (head, body.to_vec()),
         Ok((head, _)) => {
-            return Ok(Err(ChunkError::Damaged(format!("entry {first}'s record says {head:?}"))));
+            return Ok(Err(ChunkError::Damaged(format!(
+                "the record of entry {first} has an unexpected header {head:?}"
+            ))));
         }
         Err(error) => return Ok(Err(error.into())),
     };
@@ -238,13 +240,15 @@ pub(crate) fn assemble<E>(
         let Some((key, value)) = next()? else { return Ok(Err(ChunkError::Incomplete)) };
         if key[..] != key::chunk(first, part) {
             let after = u64::from_be_bytes(std::array::from_fn(|i| *key.get(i + 1).unwrap_or(&0)));
-            let fault = format!("entry {first} lacks part {part}; entry {after} follows");
+            let fault =
+                format!("entry {first} is missing part {part}; the next record is entry {after}");
             return Ok(Err(ChunkError::Damaged(fault)));
         }
         match open(&value) {
             Ok((found, more)) if found == (Head { part, ..head }) => body.extend_from_slice(more),
             Ok((found, _)) => {
-                let fault = format!("part {part} of entry {first} says {found:?}");
+                let fault =
+                    format!("part {part} of entry {first} has an unexpected header {found:?}");
                 return Ok(Err(ChunkError::Damaged(fault)));
             }
             Err(error) => return Ok(Err(error.into())),
@@ -259,19 +263,19 @@ fn decode(head: Head, mut body: &[u8]) -> Result<Chunk, ChunkError> {
     let mut hash = head.before;
     let mut entries = Vec::with_capacity(head.count.min(4096) as usize);
     for index in (head.first..).take(head.count as usize) {
-        let (len, rest) = body.split_first_chunk::<4>().ok_or_else(|| damaged("is cut off"))?;
+        let (len, rest) = body.split_first_chunk::<4>().ok_or_else(|| damaged("truncated"))?;
         let len = u32::from_le_bytes(*len) as usize;
-        let (bytes, rest) = rest.split_at_checked(len).ok_or_else(|| damaged("is cut off"))?;
+        let (bytes, rest) = rest.split_at_checked(len).ok_or_else(|| damaged("truncated"))?;
         body = rest;
         let entry: Entry = codec::decode(bytes)?;
         if entry.log_id.index != index {
-            return Err(damaged("holds an entry of another index"));
+            return Err(damaged("contains an entry with the wrong index"));
         }
         hash = chain(hash, bytes);
         entries.push((entry, hash));
     }
     if !body.is_empty() || entries.is_empty() {
-        return Err(damaged("has a length of its own"));
+        return Err(damaged("has an invalid length"));
     }
     Ok(Chunk { first: head.first, before: head.before, entries })
 }

@@ -160,7 +160,7 @@ impl SledWriter {
             self.commit();
         }));
         if ended.is_err() {
-            fatal("the log's thread panicked", &"see above");
+            fatal("the log thread panicked", &"see above");
         }
     }
 
@@ -194,8 +194,8 @@ impl SledWriter {
     pub(crate) fn take(&mut self, body: &[u8], after: &Durable, committed: Option<LogId>) {
         self.dirty = true;
         for entry in tail::entries(body) {
-            let entry = or_die("taking up the log's tail failed", entry);
-            let log_id = or_die("taking up the log's tail failed", chunk::log_id(entry));
+            let entry = or_die("replaying the log tail failed", entry);
+            let log_id = or_die("replaying the log tail failed", chunk::log_id(entry));
             let mut out = Vec::new();
             self.builder.push(log_id.index, entry, &mut |stored| out.push(stored));
             self.last = Some(log_id);
@@ -210,8 +210,8 @@ impl SledWriter {
         }
         self.set_committed(committed);
         if self.end() != *after {
-            let why = format!("it is at {:?}, what it was given at {after:?}", self.end());
-            fatal("the log and its tail have parted", &why);
+            let why = format!("the log ends at {:?}, but the tail ends at {after:?}", self.end());
+            fatal("the log and its tail have diverged", &why);
         }
     }
 
@@ -237,7 +237,7 @@ impl SledWriter {
             self.apply_some();
         }
         for (key, value) in records {
-            assert!(value.len() <= chunk::RECORD_BYTES_MAX, "a chunk is larger than it may be");
+            assert!(value.len() <= chunk::RECORD_BYTES_MAX, "a log chunk exceeds the maximum size");
             self.insert(&key, &value);
             if self.batch_keys >= INSERTS_MAX {
                 self.apply_some();
@@ -314,7 +314,7 @@ impl SledWriter {
 
     fn mark(&mut self, durable: Durable) {
         let set = self.marker.set(durable, Some(self.tail)).map_err(|error| error.to_string());
-        or_die("syncing the log's marker failed", set);
+        or_die("syncing the log marker failed", set);
     }
 
     fn truncate(&mut self, keep: Option<LogId>) {

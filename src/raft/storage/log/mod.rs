@@ -184,7 +184,7 @@ impl LogStore {
         let writer = std::thread::Builder::new()
             .name("botmesh-log".to_owned())
             .spawn(move || writer.run(&taken))
-            .map_err(OpenError::io(dir.root(), "starting the log's thread"))?;
+            .map_err(OpenError::io(dir.root(), "starting the log writer thread"))?;
         let shared = SharedLog {
             stall,
             view,
@@ -204,7 +204,7 @@ impl LogStore {
         if let Some(writer) = writer {
             let joined = tokio::task::spawn_blocking(move || writer.join()).await;
             if !matches!(joined, Ok(Ok(()))) {
-                tracing::error!("the log's thread did not end by itself");
+                tracing::error!("the log thread did not stop cleanly");
             }
         }
     }
@@ -326,7 +326,7 @@ impl Opened {
         let thread = std::thread::Builder::new()
             .name("botmesh-sled".to_owned())
             .spawn(move || keeper.run(&requests, &told))
-            .map_err(OpenError::io(dir.root(), "starting the log's second thread"))?;
+            .map_err(OpenError::io(dir.root(), "starting the log database thread"))?;
         let keeper = KeeperLink { work, folded, thread };
         let tail = Tail::open(dir.root(), half_bytes, replay.newest)?;
         let writer = Writer::new(tail, keeper, (base, end, committed), dir.clone(), stall);

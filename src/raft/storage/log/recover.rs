@@ -51,7 +51,7 @@ pub(crate) fn recover(root: &Path, cache_bytes: u64) -> Result<Recovered, OpenEr
         Some(Err(why)) => return Err(quarantined(why)),
         None => {
             return Err(quarantined(
-                "log.marker is missing, so nothing shows that the log is whole".to_owned(),
+                "log.marker is missing, so the log cannot be verified as complete".to_owned(),
             ));
         }
     };
@@ -139,18 +139,18 @@ fn read(db: &sled::Db, sync: &File, durable: &Durable) -> sled::Result<Result<Re
     let mut records = Evictor::range(db, key::chunk(from, 0).to_vec()..key::CHUNKS_END.to_vec());
     while let Some((stored_key, value)) = records.next().transpose()? {
         let Some(first) = first_of(&stored_key) else {
-            return Ok(Err(format!("a record lies where none belongs: {stored_key:02x?}")));
+            return Ok(Err(format!("unexpected record with key {stored_key:02x?}")));
         };
         match chunk::assemble(first, &value, || records.next().transpose())? {
             Ok(chunk) => found!(walk.take(&chunk, durable)),
             Err(ChunkError::Incomplete) if durable.last.is_none_or(|last| last.index < first) => {
                 // The end of a batch that was cut off; nobody was told it was there.
-                tracing::info!(entry = first, "removing an entry that was never whole");
+                tracing::info!(entry = first, "removing a partially written log entry");
                 for part in db.range(key::chunk(first, 0).to_vec()..key::CHUNKS_END.to_vec()) {
                     db.remove(part?.0)?;
                 }
             }
-            Err(ChunkError::Incomplete) => return Ok(Err(format!("entry {first} is cut off"))),
+            Err(ChunkError::Incomplete) => return Ok(Err(format!("entry {first} is truncated"))),
             Err(ChunkError::Damaged(why)) => return Ok(Err(why)),
         }
     }
@@ -187,7 +187,7 @@ impl Walk {
             (Some(last), Some(base)) if last.index == base && first <= base => {
                 let hash = chunk.at(base).map(|(_, hash)| *hash);
                 if hash != Some(self.hash) {
-                    return Err(format!("the log does not fit its base at entry {base}"));
+                    return Err(format!("the log does not match its base at entry {base}"));
                 }
             }
             (Some(last), _) if first != last.index + 1 => {
@@ -206,7 +206,10 @@ impl Walk {
                 self.first = entry.log_id.index;
             }
             if self.last.is_some_and(|last| last > entry.log_id) {
-                return Err(format!("entry {} is of an older term", entry.log_id.index));
+                return Err(format!(
+                    "entry {} has an older term than the entry before it",
+                    entry.log_id.index
+                ));
             }
             self.last = Some(entry.log_id);
             self.bytes += super::view::size(entry) as u64;
@@ -223,7 +226,7 @@ impl Walk {
         if !replay::is_as_new(vote, durable.vote.as_ref()) {
             let text = |vote: Option<&Vote>| vote.map_or("none".to_owned(), ToString::to_string);
             return Err(format!(
-                "the vote is {}, older than {}, which this node had given",
+                "the stored vote {} is older than vote {}, which this node had cast",
                 text(vote),
                 text(durable.vote.as_ref())
             ));
@@ -236,7 +239,7 @@ impl Walk {
             if base.log_id.index == marked.index {
                 let fits = base.log_id == marked && base.hash == durable.hash;
                 return fits.then_some(()).ok_or_else(|| {
-                    format!("the log's base {} is not the one acknowledged", base.log_id)
+                    format!("the log base {} differs from the acknowledged one", base.log_id)
                 });
             }
         }
@@ -247,7 +250,7 @@ impl Walk {
                 marked.index
             )),
             Some(found) if found != (marked, durable.hash) => {
-                Err(format!("entry {} is not the one that was acknowledged", marked.index))
+                Err(format!("entry {} differs from the acknowledged entry", marked.index))
             }
             Some(_) => Ok(()),
         }
@@ -260,7 +263,7 @@ fn redo_truncation(
     keep: Option<LogId>,
     sync: &File,
 ) -> sled::Result<Result<(), String>> {
-    tracing::info!("finishing a truncation that was cut off");
+    tracing::info!("finishing an interrupted log truncation");
     let plan = found!(plan_truncation(db, keep.map(|keep| keep.index))?);
     run_truncation(db, &plan, keep, true, sync)?;
     db.flush()?;

@@ -52,7 +52,9 @@ pub(crate) fn join(
     let numbers: Vec<u64> = live.iter().map(|found| found.number).collect();
     let g = from.generation;
     if !(numbers == [g] || numbers == [g, g + 1]) {
-        return Err(format!("log.tail has generations {numbers:?}; {g} must be there"));
+        return Err(format!(
+            "log.tail has generations {numbers:?}, but generation {g} is required"
+        ));
     }
     let mut replay = Replay { newest: *numbers.last().unwrap_or(&g), ..Replay::default() };
     let begin = |found: &Generation| found.records.first().map(|record| record.head.begin);
@@ -61,12 +63,12 @@ pub(crate) fn join(
     if counted.first().and_then(begin) == Some(Begin::Direct) {
         return match counted {
             [_] => Ok(replay), // Sled was being changed; what it has is what there is.
-            _ => Err("log.tail goes on where only sled could".to_owned()),
+            _ => Err("log.tail continues past a write that bypassed it".to_owned()),
         };
     }
     if let Some(found) = counted.iter().find(|found| found.has_hole) {
         return Err(format!(
-            "log.tail lacks record {} of generation {}, which had been synced",
+            "log.tail is missing record {} of generation {}, which had been synced",
             found.records.len(),
             found.number
         ));
@@ -98,7 +100,7 @@ pub(crate) fn join(
     let mut before = begins;
     for record in &records {
         if record.head.before != *before {
-            return Err(format!("the records of log.tail at entry {} part", text(before.last)));
+            return Err(format!("the records of log.tail diverge at entry {}", text(before.last)));
         }
         let body = beyond(sled, record, &mut replay.first)?;
         let after = &record.head.after;
@@ -115,7 +117,7 @@ fn fits(sled: &Durable, last: Option<LogId>, hash: u64) -> Result<(), String> {
     if (sled.last, sled.hash) == (last, hash) {
         return Ok(());
     }
-    Err(format!("entry {} of the log is not the one in log.tail", text(last)))
+    Err(format!("entry {} differs between the log and log.tail", text(last)))
 }
 
 /// The entries of a record that sled does not have; all of them are checked.
@@ -144,7 +146,7 @@ fn beyond(sled: &Durable, record: &Record, first: &mut Option<u64>) -> Result<Ve
     let after = &record.head.after;
     if (last, hash, count) != (after.last, after.hash, record.head.count) {
         return Err(format!(
-            "the record of log.tail before entry {} is another's",
+            "the record of log.tail before entry {} does not match its header",
             text(after.last)
         ));
     }

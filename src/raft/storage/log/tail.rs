@@ -96,7 +96,7 @@ pub(crate) fn entries(mut body: &[u8]) -> impl Iterator<Item = Result<&[u8], Str
             }
             None => {
                 body = &[];
-                Err("a record of log.tail is cut off inside".to_owned())
+                Err("a record of log.tail is truncated".to_owned())
             }
         })
     })
@@ -129,7 +129,7 @@ impl Tail {
     pub(crate) fn create(root: &Path, half_bytes: usize) -> Result<(), OpenError> {
         let path = path(root);
         let bytes = vec![0; 4 * half_bytes];
-        files::replace(&path, &bytes).map_err(OpenError::io(&path, "creating the log's tail"))
+        files::replace(&path, &bytes).map_err(OpenError::io(&path, "creating the log tail"))
     }
 
     /// Opens it for the generation after `generation`, which [`Tail::begin`] begins.
@@ -140,7 +140,7 @@ impl Tail {
             .open(&path)
             // Read or written whole, it is cached in large folios, and each small write would walk all of one.
             .and_then(|file| files::forget_cached(&file).map(|()| file))
-            .map_err(OpenError::io(&path, "opening the log's tail"))?;
+            .map_err(OpenError::io(&path, "opening the log tail"))?;
         let nonce = rand::random();
         let (sequence, at) = (0, half_bytes);
         Ok(Self { file, half_bytes, nonce, generation, sequence, at, buffer: Vec::new() })
@@ -199,7 +199,10 @@ impl Tail {
         let Self { nonce, generation, sequence, .. } = *self;
         let head = Head { generation, nonce, sequence, begin, before, after, committed, count };
         self.encode(&head, body);
-        assert!(self.at + self.buffer.len() <= self.half_bytes, "a record outgrew its half");
+        assert!(
+            self.at + self.buffer.len() <= self.half_bytes,
+            "a record exceeds its half of log.tail"
+        );
         let at = (generation % 2) as usize * self.half_bytes + self.at;
         self.file.write_all_at(&self.buffer, at as u64)?;
         self.file.write_all_at(&self.buffer, (2 * self.half_bytes + at) as u64)?;
@@ -225,7 +228,7 @@ pub(crate) fn unused(root: &Path, half_bytes: usize) -> Result<(), OpenError> {
     match read(root, half_bytes)? {
         Ok(found) if found.iter().any(used) => Err(OpenError::Quarantined {
             dir: root.to_owned(),
-            why: "log.tail holds entries that log.marker does not know of".to_owned(),
+            why: "log.tail contains entries that are not recorded in log.marker".to_owned(),
         }),
         _ => Ok(()),
     }
@@ -238,13 +241,13 @@ pub(crate) fn read(
 ) -> Result<Result<Vec<Generation>, String>, OpenError> {
     let path = path(root);
     let Some(bytes) = read_synced(&path).map_err(OpenError::io(&path, "reading"))? else {
-        let why = "log.tail is missing, so nothing shows that the log is whole";
+        let why = "log.tail is missing, so the log cannot be verified as complete";
         return Ok(Err(why.to_owned()));
     };
     if bytes.len() < 4 * half_bytes {
         // Both copies of what was written last may be gone, and nothing else would show it.
         let (len, whole) = (bytes.len(), 4 * half_bytes);
-        return Ok(Err(format!("log.tail is cut off: {len} bytes of {whole} are there")));
+        return Ok(Err(format!("log.tail is truncated: found {len} of {whole} bytes")));
     }
     let part = |index: usize| &bytes[index * half_bytes..(index + 1) * half_bytes];
     let mut found: Vec<Generation> =
@@ -304,7 +307,11 @@ fn read_half(half: u64, first: &[u8], second: &[u8]) -> Option<Generation> {
         offset += len;
     }
     if repaired > 0 {
-        tracing::warn!(generation = number, records = repaired, "one of two copies was readable");
+        tracing::warn!(
+            generation = number,
+            records = repaired,
+            "only one of two copies of some log records was readable"
+        );
     }
     let expected = records.len() as u64;
     let is_later = |(record, _): (Record, usize)| {

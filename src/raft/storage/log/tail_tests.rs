@@ -211,7 +211,7 @@ async fn m4_a_tail_of_zeroes_is_quarantined_and_so_is_another_logs() {
     let good = fs::read(&tail).unwrap();
     fs::write(&tail, vec![0; good.len()]).unwrap();
     let error = try_open(&behind).unwrap_err();
-    assert!(error.to_string().contains("must be there"), "{error}");
+    assert!(error.to_string().contains("is required"), "{error}");
 
     // As many entries in as many openings, and yet others.
     let other = dir.path().join("other");
@@ -223,7 +223,7 @@ async fn m4_a_tail_of_zeroes_is_quarantined_and_so_is_another_logs() {
     append(&mut log, entries(1, 200..229, 500)).await;
     copy(&other, &["log.tail"], &behind);
     let error = try_open(&behind).unwrap_err();
-    assert!(error.to_string().contains("is not the one"), "{error}");
+    assert!(error.to_string().contains("differs"), "{error}");
 
     fs::write(&tail, good).unwrap();
     assert_eq!(reopened(&behind).await.1, written());

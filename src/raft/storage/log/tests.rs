@@ -235,7 +235,7 @@ async fn m4_a_log_that_there_is_no_room_to_open_is_not_damaged() {
             };
             refused += 1;
             assert!(error.is_full(), "truncated {truncated}: {error}");
-            assert!(error.to_string().contains("free some space"), "{error}");
+            assert!(error.to_string().contains("free some disk space"), "{error}");
         }
         junk.leave(u64::MAX);
         drop(dir);

@@ -142,7 +142,7 @@ impl Writer {
             self.send(Work::Committed(self.committed));
         }));
         if ended.is_err() {
-            fatal("the log's thread panicked", &"see above");
+            fatal("the log thread panicked", &"see above");
         }
         drop(self.keeper.work);
         // A panic of the keeper has ended the process already.
@@ -263,7 +263,7 @@ impl Writer {
 
     fn tell(&self, work: Work) {
         if self.keeper.work.send(work).is_err() {
-            fatal("the log's second thread is gone", &"see above");
+            fatal("the log database thread has stopped", &"see above");
         }
     }
 
@@ -278,7 +278,7 @@ impl Writer {
         while self.marked < self.tail.generation() {
             match self.keeper.folded.recv() {
                 Ok(generation) => self.marked = generation,
-                Err(_) => fatal("the log's second thread is gone", &"see above"),
+                Err(_) => fatal("the log database thread has stopped", &"see above"),
             }
         }
     }
@@ -302,7 +302,7 @@ impl Writer {
         self.send(Work::Sync(done));
         match synced.recv() {
             Ok(end) => end,
-            Err(_) => fatal("the log's second thread is gone", &"see above"),
+            Err(_) => fatal("the log database thread has stopped", &"see above"),
         }
     }
 
@@ -316,7 +316,7 @@ impl Writer {
         self.send(work);
         let end = self.synced();
         if end.vote != vote {
-            fatal("the log and its tail have parted", &format!("votes {:?}, {vote:?}", end.vote));
+            fatal("the log and its tail have diverged", &format!("votes {:?}, {vote:?}", end.vote));
         }
         self.after = end.clone();
         self.before = end;

@@ -126,7 +126,7 @@ impl Disk {
         let state = root.join("state");
         let open = || {
             rewrite::finish(root)
-                .map_err(OpenError::io(&state, "finding what was written last"))?;
+                .map_err(OpenError::io(&state, "recovering the last written state"))?;
             open_sled(&state, cache_bytes)
         };
         let (db, sync) = match open() {
@@ -136,7 +136,7 @@ impl Disk {
             Err(why) => return Err(why),
         };
         let pages = match PageFile::open(&state, &state)
-            .map_err(OpenError::io(&state, "opening its pages"))
+            .map_err(OpenError::io(&state, "opening the state pages"))
         {
             Err(why) if why.is_full() => return Ok(Err(Failed::NoRoom)),
             pages => pages?,
@@ -188,7 +188,10 @@ impl Disk {
         let save_point = match self.committed()? {
             Some((committed, form)) => {
                 if committed.generation != self.known.generation {
-                    return Err(Failed::broken("a committed save point is of other records").into());
+                    return Err(Failed::broken(
+                        "a committed save point belongs to a different generation of records",
+                    )
+                    .into());
                 }
                 self.move_staged(&committed, form)?;
                 Some(committed)
@@ -470,7 +473,7 @@ impl Disk {
     fn tidy(&mut self, from: &[u8], to: &[u8]) -> Result<(), Failed> {
         match self.clear(from, to) {
             Err(Failed::Broken(why)) => {
-                tracing::warn!(why, "old records of the state cannot be removed");
+                tracing::warn!(why, "failed to remove old state records");
                 Ok(())
             }
             done => done,

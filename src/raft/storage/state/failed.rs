@@ -14,7 +14,7 @@ pub(crate) enum Failed {
     /// sled's words, or the system's.
     #[error("{0}")]
     Broken(String),
-    #[error("there is not enough room on the disk")]
+    #[error("not enough disk space")]
     NoRoom,
     /// What is half written is finished or forgotten at the next opening.
     #[error("the store is being closed")]

@@ -2,12 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A hash of the logical state at a log index every node marks alike.
+/// A hash of the replicated state at a log index. All nodes hash at the same indexes, so that their
+/// states can be compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateMark {
     /// The log index.
     pub index: u64,
-    /// The hash, in hexadecimal: JSON numbers lose the upper bits in other languages.
+    /// The hash. It is serialized in hexadecimal because many JSON parsers round 64-bit numbers.
     #[serde(with = "hex")]
     pub hash: u64,
 }

@@ -253,7 +253,7 @@ impl StateStore {
             std::thread::Builder::new()
                 .name("botmesh-state".to_owned())
                 .spawn(move || saver.run(&asked))
-                .map_err(OpenError::io(root, "starting the state's thread"))
+                .map_err(OpenError::io(root, "starting the state thread"))
         });
         let saver = saver.transpose()?;
         let shared = Shared {
@@ -348,9 +348,11 @@ impl StateStore {
             let joined = tokio::task::spawn_blocking(move || saver.join());
             match tokio::time::timeout(CLOSE_WITHIN, joined).await {
                 Ok(Ok(Ok(()))) => {}
-                Ok(_) => tracing::error!("the state's thread did not end by itself"),
+                Ok(_) => tracing::error!("the state thread did not stop cleanly"),
                 // Nothing needs what it was about to write.
-                Err(_) => tracing::error!("the disk does not take the state; it is left as it is"),
+                Err(_) => {
+                    tracing::error!("timed out saving the state to disk; leaving it unchanged")
+                }
             }
         }
     }
@@ -389,13 +391,13 @@ impl StateStore {
         let known = self.shared.level;
         let why = match codec::open::<Batch>(Kind::Batch, &proposal.0) {
             Ok(batch) if batch.level() <= known => return Ok(batch),
-            Ok(batch) => format!("it needs level {}", batch.level()),
+            Ok(batch) => format!("it requires protocol version {}", batch.level()),
             Err(error) => error.to_string(),
         };
         Err(self.halt(format!(
-            "committed entry {} (term {}) is not understood: {why}; this program knows commands up \
-             to level {known}. Install the newer version that the rest of the group runs and start \
-             it on the same directory: nothing was passed over, and it goes on from there",
+            "cannot apply committed entry {} (term {}): {why}; this program supports protocol \
+             versions up to {known}. Install the newer version that the rest of the cluster runs \
+             and start it on the same directory. No entry was skipped, so it resumes from this one",
             log_id.index, log_id.leader_id.term
         )))
     }
@@ -520,8 +522,8 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         let machine = env::off_thread(install).await.map_err(io::Error::other)?;
         let machine = machine.map_err(|error| match snapshot::is_newer(&error) {
             true => self.halt(format!(
-                "the leader's snapshot is not understood: {error}. Install the newer version that \
-                 the rest of the group runs and start it on the same directory"
+                "cannot read the leader's snapshot: {error}. Install the newer version that the \
+                 rest of the cluster runs and start it on the same directory"
             )),
             false => error,
         })?;

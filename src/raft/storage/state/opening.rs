@@ -49,14 +49,14 @@ pub(crate) fn find(
     };
     // On a disk that is nearly full sled has many words for it, and all of them may be wrong.
     if matches!(why, Failed::NoRoom) || waits.is_short() {
-        tracing::warn!(%why, "no room to open the state: it begins from snapshot and log");
+        tracing::warn!(%why, "not enough disk space to open the state; rebuilding it from the snapshot and log");
         return Ok(OpenedRecords { passed_over: true, ..OpenedRecords::default() });
     }
     set_aside(dir, &why)?;
     Ok(match Disk::open(root, cache_bytes, waits)? {
         Ok(opened) => opened.into(),
         Err(why) => {
-            tracing::error!(%why, "no state can be kept on the disk: it is tried again later");
+            tracing::error!(%why, "failed to store the state on disk; will retry later");
             OpenedRecords::default()
         }
     })
@@ -68,7 +68,7 @@ fn set_aside(dir: &DataDir, why: &Failed) -> Result<(), OpenError> {
     let root = dir.root();
     let state = root.join("state");
     let aside = root.join(format!("{ASIDE}{}", dir.boot().counter));
-    tracing::error!(%why, aside = %aside.display(), "damaged state set aside");
+    tracing::error!(%why, aside = %aside.display(), "moved corrupt state aside");
     let set_aside = || {
         for found in fs::read_dir(root)? {
             let found = found?;
@@ -78,7 +78,7 @@ fn set_aside(dir: &DataDir, why: &Failed) -> Result<(), OpenError> {
         }
         files::rename(&state, &aside)
     };
-    set_aside().map_err(OpenError::io(&state, "setting it aside"))
+    set_aside().map_err(OpenError::io(&state, "moving it aside"))
 }
 
 /// The state to begin from, which the log has to reach: the newer of save point and snapshot.
@@ -102,7 +102,7 @@ pub(crate) fn begin(
     Err(OpenError::Quarantined {
         dir: root.to_owned(),
         why: format!(
-            "the state is as of entry {}, and the log begins only after entry {}",
+            "the state ends at entry {}, but the log only starts after entry {}",
             begins.unwrap_or(0),
             purged.unwrap_or(0)
         ),
@@ -132,7 +132,7 @@ fn newest(
             Err(error) if snapshot::is_newer(&error) => {
                 return Err(OpenError::Newer { dir: root.to_owned(), why: error.to_string() });
             }
-            Err(error) => tracing::error!(%error, "the snapshot could not be loaded"),
+            Err(error) => tracing::error!(%error, "failed to load the snapshot"),
         }
     }
     Ok(match save_point {

@@ -67,7 +67,7 @@ impl Directory {
     /// Each branch in order, with its table.
     fn branches(&self) -> Result<Vec<(u8, Vec<Location>)>, Failed> {
         if !self.0.is_empty() && self.0.get(&[][..]) != Some(&self.hash()) {
-            return Err(Failed::broken("the directory of the state's pages is not whole"));
+            return Err(Failed::broken("the index of the state pages is corrupt"));
         }
         let branches = self.0.iter().filter_map(|(key, pages)| Some((*key.get(1)?, pages)));
         branches
@@ -125,9 +125,13 @@ impl PageSource for Source {
         self.read_bodies(at).unwrap_or_else(|why| {
             // An opening reads no bodies. Without the file it finds the save point damaged, and sets it aside.
             if let Err(error) = fs::rename(&self.path, self.path.with_extension("damaged")) {
-                tracing::error!(%error, "the damaged pages cannot be set aside");
+                tracing::error!(%error, "failed to move the corrupt pages aside");
             }
-            fatal("the state on disk is damaged, so check the disk; the next start rebuilds it from snapshot and log", &why)
+            fatal(
+                "the state on disk is corrupt (check the disk; the next start rebuilds the state \
+                 from the snapshot and log)",
+                &why,
+            )
         })
     }
 }
@@ -176,7 +180,7 @@ impl PageFile {
         while let Some((table, pages)) = branches.next() {
             // Otherwise later pages would be written where the directory expects these.
             if pages.iter().any(|at| at.offset + size(at) > self.bytes) {
-                return Err(Failed::broken("the file of the state's pages is cut off"));
+                return Err(Failed::broken("the state page file is truncated"));
             }
             self.live_bytes += pages.iter().map(size).sum::<u64>();
             for at in pages {
@@ -197,7 +201,7 @@ impl PageFile {
         pages.take_while(|_| !stop.load(Ordering::Relaxed)).try_fold(0_u64, |sum, at| {
             self.source.read_bodies(at)?;
             let hash = hash_of_head(self.source.read_head(at, &mut Vec::new())?);
-            Ok(sum.wrapping_add(hash.ok_or_else(|| Failed::broken("a page has no head"))?))
+            Ok(sum.wrapping_add(hash.ok_or_else(|| Failed::broken("a page has no header"))?))
         })
     }
 

@@ -27,7 +27,7 @@ impl Records<'_> {
         };
         *self.bytes += (stored_key.len() + value.len()) as u64;
         let malformed =
-            || Failed::Broken(format!("a record of the state has the key {stored_key:02x?}"));
+            || Failed::Broken(format!("a state record has the invalid key {stored_key:02x?}"));
         let rest = stored_key.get(5..).ok_or_else(malformed)?;
         let (len, rest) = rest.split_first_chunk::<2>().ok_or_else(malformed)?;
         let len = u16::from_be_bytes(*len) as usize;
@@ -41,14 +41,14 @@ impl Records<'_> {
     fn next_record(&mut self) -> Result<Option<Record>, Failed> {
         let Some((key, part, parts, mut value)) = self.next_part()? else { return Ok(None) };
         if part != 0 || parts == 0 {
-            return Err(Failed::broken("a record of the state lacks its beginning"));
+            return Err(Failed::broken("a state record is missing its first part"));
         }
         for expected in 1..parts {
             match self.next_part()? {
                 Some((same, part, _, body)) if same == key && part == expected => {
                     value.extend_from_slice(&body);
                 }
-                _ => return Err(Failed::broken("a record of the state is cut off")),
+                _ => return Err(Failed::broken("a state record is truncated")),
             }
         }
         if parts > 1 {

@@ -61,7 +61,7 @@ pub(crate) fn finish(root: &Path) -> io::Result<()> {
     }
     for left in [beside(root), before(root)] {
         if let Err(error) = remove(&left) {
-            tracing::warn!(%error, left = %left.display(), "it is of no use and cannot be removed");
+            tracing::warn!(%error, left = %left.display(), "failed to remove leftover state files");
         }
     }
     Ok(())
@@ -125,7 +125,7 @@ impl Rewrite {
         if written.is_err()
             && let Err(error) = remove(&beside(&self.root))
         {
-            tracing::warn!(%error, "what was written of the state anew cannot be removed");
+            tracing::warn!(%error, "failed to remove an incomplete rewrite of the state");
         }
         let (new, saved) = written?;
         *old = Some(self.change_places(old.take(), new, waits)?);
@@ -169,7 +169,7 @@ impl Rewrite {
         renamed().map_err(Failed::broken)?;
         let (db, sync) = self.open(&place(root))?;
         if let Err(error) = remove(&before(root)) {
-            tracing::warn!(%error, "the records of before cannot be removed");
+            tracing::warn!(%error, "failed to remove old state records");
         }
         Ok(Disk::of(db, sync, known, pages, waits))
     }

@@ -145,7 +145,8 @@ impl Saver {
         self.rewrite = places;
         if rewrites && let Err(why) = &saved {
             // Whatever became of it: memory, log and snapshot have the state, and it is tried again.
-            tracing::warn!(%why, "the state is not written anew: for now a restart reads more of the log");
+            tracing::warn!(%why, "failed to rewrite the state; until that succeeds, a restart replays more of the \
+                 log");
             // What changed since the last save point is not in records that stay.
             self.replica.write().detached = true;
             return None;
@@ -171,7 +172,7 @@ impl Saver {
                 fatal("saving the state failed", &why);
             }
             Err(why) => {
-                tracing::warn!(%why, "the state is not saved: it is written anew once there is room");
+                tracing::warn!(%why, "failed to save the state; it will be rewritten when disk space is available");
                 self.disk = None;
             }
         }
@@ -205,7 +206,7 @@ impl Saver {
             let builder = std::thread::Builder::new().name("botmesh-save".to_owned());
             let behind = || {
                 if let Err(error) = nice(BACKGROUND) {
-                    tracing::debug!(%error, "the state is written at the usual priority");
+                    tracing::debug!(%error, "failed to lower the thread priority; writing the state at normal priority");
                 }
                 run()
             };
@@ -213,7 +214,7 @@ impl Saver {
                 Ok(Ok(written)) => written,
                 Ok(Err(panic)) => std::panic::resume_unwind(panic),
                 Err(error) => {
-                    tracing::warn!(%error, "no thread to write the state behind everything else");
+                    tracing::warn!(%error, "failed to start a background thread to write the state");
                     run()
                 }
             }
@@ -239,7 +240,7 @@ impl Saver {
                 self.scrubs.done.fetch_add(1, Ordering::Relaxed);
                 return;
             }
-            Ok(_) => "records are missing, or older than what was written".to_owned(),
+            Ok(_) => "records are missing or out of date".to_owned(),
             Err(Failed::Broken(why)) => why,
             Err(why) => why.to_string(),
         };
@@ -247,7 +248,7 @@ impl Saver {
         self.scrubs.faults.fetch_add(1, Ordering::Relaxed);
         tracing::error!(
             why,
-            "the state on disk is not what this node wrote: it is written anew from memory; look at \
+            "the state on disk differs from what this node wrote; rewriting it from memory; check \
              the disk"
         );
         let written = self.writing(false, |disk| match disk {

@@ -85,7 +85,7 @@ fn unpack(block: &[u8]) -> Result<Vec<Change>, Failed> {
     let mut changes = Vec::new();
     while !rest.is_empty() {
         let (change, left) =
-            one(rest).ok_or_else(|| Failed::broken("a block of staged records is cut off"))?;
+            one(rest).ok_or_else(|| Failed::broken("a block of staged records is truncated"))?;
         changes.push(change);
         rest = left;
     }

@@ -400,8 +400,8 @@ async fn m5_a_newer_program_goes_on_where_an_older_one_halted() {
     apply(&mut state, vec![entry(1, vec![put("k", b"v".to_vec())])]).await;
     let entries = futures_util::stream::iter([Ok((raise(2, LEVEL), None))]);
     let error = state.apply(entries).await.unwrap_err().to_string();
-    let needs = format!("needs level {LEVEL}");
-    assert!(error.contains(&needs) && error.contains("up to level 1"), "{error}");
+    let needs = format!("requires protocol version {LEVEL}");
+    assert!(error.contains(&needs) && error.contains("protocol versions up to 1"), "{error}");
     state.save().await;
     state.close().await;
     drop((log, state));

@@ -118,7 +118,7 @@ async fn m3_a_frame_without_sense_ends_its_connection_and_no_other() {
     let refused = good.connection.read().await.unwrap().unwrap();
     assert_eq!((refused.kind, refused.number), (FrameKind::Refusal, 1));
     let refusal = follower.peers.refused((NODE, "n1"), StatusCode::CONFLICT, &refused.body).await;
-    assert!(refusal.to_string().contains("does not decode"), "{refusal}");
+    assert!(refusal.to_string().contains("failed to decode"), "{refusal}");
 
     let answer = ask(&mut good, 2, &follower.peers).await.unwrap();
     assert_eq!((answer.kind, answer.number), (FrameKind::Answer, 2));
