@@ -313,7 +313,7 @@ async fn case_r21_a_slow_disk_is_warned_of_and_the_leader_is_stable_at_the_advis
     write(&only(&cluster, 0), 0..12).await;
     let advised = until("it says which beat", 30 * SECOND, async || {
         let printed = cluster.nodes[0].printed();
-        let (_, rest) = printed.split_once("--beat ")?;
+        let (_, rest) = printed.split_once("--heartbeat-interval ")?;
         Some(rest.split(')').next()?.to_owned())
     })
     .await;
@@ -322,7 +322,7 @@ async fn case_r21_a_slow_disk_is_warned_of_and_the_leader_is_stable_at_the_advis
     drop(cluster);
 
     let mut options = Options::nodes(3);
-    options.args.extend(["--heartbeat-interval".to_owned(), advised]);
+    options.args.extend(["--beat".to_owned(), advised]);
     let cluster = Cluster::start(options).await;
     let mut slow = Vec::new();
     for node in &cluster.nodes {

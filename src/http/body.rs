@@ -54,7 +54,8 @@ impl BodyBudget {
         if more == 0 {
             return Ok(());
         }
-        let full = ApiError::Crowded { what: "bytes of large bodies under way", max: self.bytes };
+        let full =
+            ApiError::Crowded { what: "bytes of large request bodies in flight", max: self.bytes };
         let more = u32::try_from(more).map_err(|_| full.clone())?;
         let more = self.pieces.clone().try_acquire_many_owned(more).map_err(|_| full)?;
         match has {
@@ -147,7 +148,7 @@ pub(crate) fn json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
 pub(crate) fn check_json(bytes: &[u8]) -> Result<(), ApiError> {
     // serde_json skips strings without looking whether they are UTF-8.
     if std::str::from_utf8(bytes).is_err() {
-        return Err(ApiError::Json { at: "the body".into(), why: "not UTF-8".into() });
+        return Err(ApiError::Json { at: "the body".into(), why: "invalid UTF-8".into() });
     }
     json::<serde::de::IgnoredAny>(bytes).map(|_| ())
 }
@@ -164,8 +165,8 @@ fn fault(error: &serde_json::Error, path: Option<String>) -> ApiError {
     };
     let why = match error.classify() {
         Category::Data => expected(&error.to_string()),
-        Category::Eof => "it ends early".to_owned(),
-        Category::Syntax | Category::Io => "a syntax error".to_owned(),
+        Category::Eof => "unexpected end of input".to_owned(),
+        Category::Syntax | Category::Io => "syntax error".to_owned(),
     };
     ApiError::Json { at, why }
 }
@@ -179,7 +180,7 @@ fn expected(message: &str) -> String {
     }
     match message.rsplit_once(", expected ") {
         Some((_, expected)) if expected.len() <= 120 => format!("expected {expected}"),
-        _ => "a value of the wrong kind".to_owned(),
+        _ => "a value of the wrong type".to_owned(),
     }
 }
 
@@ -205,7 +206,7 @@ mod tests {
         let negative = why(r#"{"session": -4711}"#);
         assert!(!negative.contains("4711"), "{negative}");
         assert!(why("{}").contains("missing field `session`"));
-        assert!(why(r#"{"session": 1"#).contains("ends early"));
+        assert!(why(r#"{"session": 1"#).contains("unexpected end of input"));
         assert!(why(r#"{"session": 1} hunter2"#).contains("syntax error"));
         let quoted = why(r#"{"session": "a, expected b"}"#);
         assert!(quoted.contains("expected u64"), "{quoted}");
@@ -240,7 +241,8 @@ mod tests {
         let body = |len: usize| Body::from(vec![b'x'; len]);
         let read = async |len| read_within(body(len), 1 << 20, Some(&budget)).await;
         let (_, first) = read(SMALL_BYTES + 60 * 1024).await.unwrap();
-        let full = ApiError::Crowded { what: "bytes of large bodies under way", max: 100 * 1024 };
+        let full =
+            ApiError::Crowded { what: "bytes of large request bodies in flight", max: 100 * 1024 };
         assert_eq!(read(SMALL_BYTES + 60 * 1024).await.unwrap_err(), full);
         // What was refused gave back what it had taken, and a small one is read all the same.
         let (_, second) = read(SMALL_BYTES + 40 * 1024).await.unwrap();

@@ -1,8 +1,8 @@
-//! The cluster listener: Raft, administration, coordination API, and three paths for whoever
-//! watches the process.
+//! The cluster listener, which serves Raft, the administration API, the coordination API, health
+//! checks and metrics.
 //!
-//! Everything but `/livez`, `/readyz`, `/metrics` and the empty page of the console demands the cluster secret, on
-//! loopback too (guarantees K5, K7): a process on the same machine is no friend for being there.
+//! Every route requires the cluster secret, even on loopback, because other local processes are not
+//! trusted. The exceptions are `/livez`, `/readyz`, `/metrics` and the console's static page.
 
 use std::sync::Arc;
 
@@ -23,40 +23,45 @@ use crate::group::{Group, look};
 use crate::machine::Machine;
 use crate::raft::Secret;
 
-/// What the process says of itself to `/readyz` and `/metrics`.
+/// Supplies the process's readiness and metrics to `/readyz` and `/metrics`.
 pub trait Probe: Send + Sync + 'static {
-    /// Whether it serves: `Err` says why not (guarantee K7).
+    /// Checks whether the process is ready to serve requests.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if it is not ready.
     fn ready(&self) -> Result<(), String>;
 
-    /// What whoever asks whether it is ready should know as well, in one line.
+    /// Returns one line of additional information for the `/readyz` response. Defaults to `None`.
     fn remark(&self) -> Option<String> {
         None
     }
 
-    /// Adds its own families to a scrape.
+    /// Adds the process's metrics to a scrape.
     fn measure(&self, text: &mut Text);
 }
 
-/// What the listener is made of.
+/// The components of the cluster listener, passed to [`router`].
 pub struct Parts {
-    /// What the coordination API works on.
+    /// The cluster that backs the coordination API.
     pub group: Arc<dyn Group>,
-    /// Further routes behind the secret: a node's own.
+    /// Additional routes that require the secret, such as those of the node.
     pub routes: Router,
-    /// What answers for the process.
+    /// The source of readiness and metrics.
     pub probe: Arc<dyn Probe>,
     /// The cluster secret.
     pub secret: Secret,
-    /// How long calls of the coordination API may take.
+    /// The timeouts of the coordination API.
     pub options: api::Options,
-    /// Calls of the coordination API under way, long polls included; further ones are refused.
+    /// The maximum number of coordination API calls in flight, including long polls. Further calls
+    /// are rejected.
     pub calls_max: usize,
 }
 
-/// Places for calls where nothing else is said: as many as there may be connections.
+/// The default for [`Parts::calls_max`], equal to the default connection limit.
 pub const CALLS_MAX: usize = 8_192;
 
-/// The whole cluster listener.
+/// Builds the router for the cluster listener.
 pub fn router(parts: Parts) -> Router {
     let Parts { group, routes, probe, secret, options, calls_max } = parts;
     let gate = Gate::new(calls_max);
@@ -138,14 +143,14 @@ async fn scrape(State(watched): State<Watched>) -> Response {
         (machine.sessions().len() as u64, machine.turn_counts(), machine.leads().len() as u64)
     });
     let window = look(&*watched.group, Machine::dedupe_window_ms);
-    let help = "How far back message ids are surely recognised, ms";
+    let help = "Period for which message ids are guaranteed to be deduplicated, in milliseconds";
     text.gauge("botmesh_dedupe_window_ms", help, window);
-    text.gauge("botmesh_sessions", "Live sessions, locks included", sessions);
-    text.gauge("botmesh_leads_held", "Leads held", leads);
-    text.gauge("botmesh_turns_held", "Turns held", held);
+    text.gauge("botmesh_sessions", "Live sessions, including lock sessions", sessions);
+    text.gauge("botmesh_leads_held", "Leader leases currently held", leads);
+    text.gauge("botmesh_turns_held", "Turns currently held", held);
     text.gauge("botmesh_tickets_waiting", "Tickets waiting for a turn", waiting);
     let in_flight = watched.gate.in_flight() as u64;
-    text.gauge("botmesh_api_calls_in_flight", "Calls of the coordination API under way", in_flight);
+    text.gauge("botmesh_api_calls_in_flight", "Coordination API calls in flight", in_flight);
     watched.requests.write(&mut text);
     ([(CONTENT_TYPE, metrics::CONTENT_TYPE)], text.finish()).into_response()
 }

@@ -1,12 +1,13 @@
-//! The places of a listener: who has one, and who has to make room.
+//! Connection limits for a listener, with eviction of idle connections.
 //!
-//! Problem: connections are bounded, and one on which nothing is asked takes a place like any other.
-//! A browser keeps some open for later, and somebody who means harm needs to send nothing at all.
-//! Idea: a connection is *busy* from a request's head until the answer is sent and *idle* else. When
-//! all places are taken, the one that was idle longest is closed for the newcomer; only where none is
-//! idle the newcomer is refused. A request under way is never cut for another.
+//! An idle connection uses a slot like any other. Browsers keep connections open for later, and an
+//! attacker can open them without sending anything. To keep slots available, a connection counts as
+//! *busy* from the arrival of a request's headers until the response is sent, and as *idle*
+//! otherwise. When all slots are in use, the connection that has been idle longest is closed. A new
+//! connection is rejected only if none is idle, and a request in flight is never canceled for
+//! another.
 //!
-//! Invariants: at most `max` connections have a place; those told to leave have none any more.
+//! At most `max` connections hold a slot. A connection loses its slot as soon as it is evicted.
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
@@ -36,7 +37,7 @@ pub(super) fn refusals(max: usize) -> usize {
     (max / 8).clamp(1, 32)
 }
 
-/// The places of one listener. Clones share them.
+/// The connection slots of one listener. Clones share the same slots.
 #[derive(Clone, Debug)]
 pub struct ConnectionSlots(Arc<Shared>);
 
@@ -98,29 +99,29 @@ impl Table {
 }
 
 impl ConnectionSlots {
-    /// So many places, all free.
+    /// Creates `max` free slots.
     pub fn new(max: usize) -> Self {
         let table = Mutex::default();
         Self(Arc::new(Shared { max, table, refused: 0.into(), displaced: 0.into() }))
     }
 
-    /// How many there are.
+    /// Returns the total number of slots.
     pub fn max(&self) -> usize {
         self.0.max
     }
 
-    /// How many are taken.
+    /// Returns the number of slots in use.
     pub fn open(&self) -> usize {
         let table = self.0.table.lock();
         table.seats.len() - table.leaving
     }
 
-    /// How many connections found none.
+    /// Returns the number of connections rejected because no slot was free.
     pub fn refused(&self) -> u64 {
         self.0.refused.load(Relaxed)
     }
 
-    /// How many idle connections lost theirs to others.
+    /// Returns the number of idle connections closed to free a slot.
     pub fn displaced(&self) -> u64 {
         self.0.displaced.load(Relaxed)
     }

@@ -1,14 +1,14 @@
-//! How many descriptors the process may have open, and who gets them.
+//! The process's file descriptor limit and how it is divided.
 //!
-//! Problem: a connection takes a descriptor, and so do the log, the state, and the way to each peer.
-//! Where whoever reaches the public port may take them all, some hundred open chat pages at the
-//! leader stop the whole group. Idea: the process raises its soft limit to the hard one and divides
-//! what it got before it serves anybody: a part for its files and its outgoing connections, one for
-//! each listener. Of the public part the chat pages get three quarters, so that webhooks are taken
-//! however many pages are open; of the cluster part a few places stay free of API calls, for peers.
+//! Connections, the log, the state and links to peers all need file descriptors. If public clients
+//! could use all of them, a few hundred chat pages open on the leader would stop the cluster. A
+//! node therefore raises its soft limit to the hard limit at startup, and divides it between its
+//! files and outgoing connections and the two listeners. Chat pages may use three quarters of the
+//! public listener's share, so webhooks are accepted however many pages are open. A few of the
+//! cluster listener's connections are reserved for peers.
 //!
-//! A program that mounts the routes in a listener of its own may call [`raise`] as well. It is not
-//! done for it: a program that uses `select(2)` must not have descriptors above 1,023.
+//! If you mount the routes on your own listener, you can call [`raise`] yourself. This is not done
+//! automatically, because programs that use `select(2)` cannot handle descriptors above 1,023.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -29,62 +29,73 @@ const OWN_MAX: usize = 1_024 + 128;
 const FOR_PEERS: usize = 64;
 
 /// The way to more descriptors, for messages.
-const HOW: &str = "raise the hard limit: `LimitNOFILE=` of the systemd unit, `--ulimit nofile=` of \
-                   the container, `ulimit -n` of the shell";
+const HOW: &str = "raise the hard limit with `LimitNOFILE=` in the systemd unit, `--ulimit nofile=` for a \
+     container, or `ulimit -n` in the shell";
 
-/// The process may open too few descriptors to be a node.
+/// An error returned when the file descriptor limit is too low to run a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this process may open {descriptors} descriptors, a node needs {DESCRIPTORS_MIN}; {HOW}")]
+#[error("the file descriptor limit is {descriptors}, but a node needs {DESCRIPTORS_MIN}; {HOW}")]
 pub struct TooFew {
-    /// How many it may open.
+    /// The file descriptor limit of the process.
     pub descriptors: usize,
 }
 
-/// How many descriptors this process may have open now.
+/// Returns the current file descriptor limit of this process.
 pub fn limit() -> usize {
     // Where there is no bound, the system's memory is one.
     let current = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     usize::try_from(current).unwrap_or(usize::MAX)
 }
 
-/// Raises the soft limit of descriptors to the hard one; says in the log how many there are. An
-/// error where a node cannot live with them.
+/// Raises the soft file descriptor limit to the hard limit, then logs and returns the new limit.
+///
+/// # Errors
+///
+/// Returns [`TooFew`] if the limit is too low to run a node.
 pub fn raise() -> Result<usize, TooFew> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current != maximum
         && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
     {
-        tracing::warn!(%error, "the soft limit of descriptors stays as it is");
+        tracing::warn!(%error, "failed to raise the soft file descriptor limit");
     }
     let descriptors = limit();
     if descriptors < DESCRIPTORS_MIN {
         return Err(TooFew { descriptors });
     }
     let Budget { public, pages, cluster, .. } = Budget::of(descriptors);
-    tracing::info!(descriptors, public, pages, cluster, "connections are bounded by descriptors");
+    tracing::info!(
+        descriptors,
+        public,
+        pages,
+        cluster,
+        "connection limits derived from the file descriptor limit"
+    );
     if descriptors < DESCRIPTORS_GOOD {
-        tracing::warn!("only {descriptors} descriptors: at most {pages} chat pages; {HOW}");
+        tracing::warn!(
+            "the file descriptor limit of {descriptors} allows only {pages} open chat pages; {HOW}"
+        );
     }
     Ok(descriptors)
 }
 
-/// Who gets how many.
+/// The connection limits derived from a file descriptor limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
-    /// All the process may have open.
+    /// The file descriptor limit of the process.
     pub descriptors: usize,
-    /// Connections of the public listener.
+    /// The maximum number of connections to the public listener.
     pub public: usize,
-    /// Those of them that may be open chat pages.
+    /// How many of the public connections may be open chat pages.
     pub pages: usize,
-    /// Connections of the cluster listener.
+    /// The maximum number of connections to the cluster listener.
     pub cluster: usize,
-    /// Calls of the coordination API under way.
+    /// The maximum number of coordination API calls in flight.
     pub calls: usize,
 }
 
 impl Budget {
-    /// Divides so many descriptors.
+    /// Computes the budget for a limit of `descriptors`.
     pub fn of(descriptors: usize) -> Self {
         let own = (descriptors / 2).min(OWN_MAX);
         let share = (descriptors - own) / 2;
@@ -100,21 +111,21 @@ impl Budget {
     }
 }
 
-/// The places of a process's two listeners.
+/// The connection slots of a process's public and cluster listeners.
 #[derive(Clone, Debug)]
 pub struct Doors {
-    /// How many there are.
+    /// The limits that the slots were created with.
     pub budget: Budget,
-    /// Of the public listener.
+    /// The slots of the public listener.
     pub public: ConnectionSlots,
-    /// Of the open chat pages.
+    /// The concurrency limit for open chat pages.
     pub pages: Gate,
-    /// Of the cluster listener.
+    /// The slots of the cluster listener.
     pub cluster: ConnectionSlots,
 }
 
 impl Doors {
-    /// As many as the limit that holds now allows.
+    /// Creates as many slots as the current file descriptor limit allows.
     pub fn new() -> Self {
         let budget = Budget::of(limit());
         Self {
@@ -125,10 +136,10 @@ impl Doors {
         }
     }
 
-    /// Adds the figures to a scrape.
+    /// Adds the connection metrics to a scrape.
     pub fn measure(&self, text: &mut Text) {
         let descriptors = self.budget.descriptors as u64;
-        text.gauge("botmesh_descriptors_max", "Descriptors the process may open", descriptors);
+        text.gauge("botmesh_descriptors_max", "File descriptor limit of the process", descriptors);
         let doors = [("public", &self.public), ("cluster", &self.cluster)];
         let mut family = |name: &str, kind, help, value: fn(&ConnectionSlots) -> u64| {
             text.family(name, kind, help);
@@ -136,13 +147,13 @@ impl Doors {
                 text.line(name, &[("listener", listener)], value(places) as f64);
             }
         };
-        let open = "Connections that are served";
+        let open = "Open connections";
         family("botmesh_connections_open", "gauge", open, |places| places.open() as u64);
-        let max = "Connections that are served at most";
+        let max = "Maximum number of open connections";
         family("botmesh_connections_max", "gauge", max, |places| places.max() as u64);
-        let refused = "Connections answered 503 because no place was free";
+        let refused = "Connections rejected with 503 because no slot was free";
         family("botmesh_connections_refused_total", "counter", refused, ConnectionSlots::refused);
-        let closed = "Idle connections closed to make room for others";
+        let closed = "Idle connections closed to free a slot";
         family(
             "botmesh_connections_displaced_total",
             "counter",
@@ -150,9 +161,9 @@ impl Doors {
             ConnectionSlots::displaced,
         );
         let pages = self.pages.in_flight() as u64;
-        text.gauge("botmesh_chat_pages_open", "Open streams of chat pages", pages);
+        text.gauge("botmesh_chat_pages_open", "Open chat page streams", pages);
         let max = self.budget.pages as u64;
-        text.gauge("botmesh_chat_pages_max", "Streams of chat pages that may be open", max);
+        text.gauge("botmesh_chat_pages_max", "Maximum number of open chat page streams", max);
     }
 }
 

@@ -1,8 +1,11 @@
-//! Prepares the stop of a node: it hands on what it does, and says when it may be stopped (guarantee L7).
+//! Drains a node before it is stopped: the node transfers its work to others and reports when it is
+//! safe to stop.
 //!
-//! `POST /cluster/drain` `{node_id?, notice_ms?, undo?}` → `{node_id, name, drained, may_stop, waits_for}`
+//! `POST /cluster/drain` `{node_id?, notice_ms?, undo?}` → `{node_id, name, drained, may_stop,
+//! waits_for}`
 //!
-//! Asked again it says how far it is, so whoever drains a node asks until it may be stopped. Any node passes it on.
+//! Repeating the request reports progress, so poll until `may_stop` is `true`. Any node forwards
+//! the request to the node that it names.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -61,7 +64,7 @@ struct Answer {
     waits_for: Vec<String>,
 }
 
-/// See the module. Cheap to clone.
+/// The handler for drain requests. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Drains {
     node: Node,
@@ -90,12 +93,12 @@ impl Drop for Begins {
 }
 
 impl Drains {
-    /// For this node and its bot, where it has one.
+    /// Creates the handler for `node` and its bot, if it has one.
     pub fn new(node: Node, operated: Option<Operated>) -> Self {
         Self { node, operated, drained: Arc::default(), begins: Arc::default() }
     }
 
-    /// The route.
+    /// Returns the router for `/cluster/drain`.
     pub fn router(&self) -> Router {
         Router::new().route(PATH, post(drain)).with_state(self.clone())
     }
@@ -128,7 +131,7 @@ impl Drains {
     /// other, since each says that it begins before it asks. The higher id gives up then; the lower one asks again.
     async fn check(&self, status: &Status, own: NodeId) -> Result<(), Problem> {
         status.goes_on_without(own).map_err(|why| {
-            let why = format!("{} is not drained: {why}; bring the others back first", status.name);
+            let why = format!("cannot drain {}: {why}; restore the other nodes first", status.name);
             // In a rolling deploy they are on their way.
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, "would_lose_quorum", why).later(1000)
         })?;
@@ -140,22 +143,27 @@ impl Drains {
                 Ok(answer) if answer.drained || (answer.begins && answer.node_id < own) => {
                     let name = answer.name;
                     let why = format!(
-                        "{name} is drained already; stop and start it first, or take that back \
-                         with `botmesh drain {name} --undo`"
+                        "{name} is already drained; restart it first, or cancel its drain with \
+                         `botmesh drain {name} --undo`"
                     );
                     Err(Problem::new(StatusCode::CONFLICT, "another_is_drained", why))
                 }
                 // It may have asked before this one began, and then it goes on.
                 Ok(answer) if answer.begins => {
-                    let why = format!("{} is being asked to drain, too; ask again", answer.name);
+                    let why = format!(
+                        "a drain of {} is starting at the same time; retry the request",
+                        answer.name
+                    );
                     let status = StatusCode::SERVICE_UNAVAILABLE;
                     Err(Problem::new(status, "another_is_drained", why).later(500))
                 }
                 // An older program, which cannot be drained.
                 Ok(_) | Err(Problem { status: 404, .. }) => Ok(()),
                 Err(_) => {
-                    let why =
-                        format!("{} does not say whether it is drained; ask again", node.name);
+                    let why = format!(
+                        "failed to check whether {} is drained; retry the request",
+                        node.name
+                    );
                     let status = StatusCode::SERVICE_UNAVAILABLE;
                     Err(Problem::new(status, "no_answer", why).later(500))
                 }
@@ -177,17 +185,18 @@ impl Drains {
             }
             match draining.at_work {
                 0 => {}
-                1 => waits_for.push("a message at work".to_owned()),
-                many => waits_for.push(format!("{many} messages at work")),
+                1 => waits_for.push("1 message in flight".to_owned()),
+                many => waits_for.push(format!("{many} messages in flight")),
             }
             let transports = draining.transports.iter();
-            waits_for.extend(transports.map(|id| format!("the transport {id} to be handed on")));
+            waits_for
+                .extend(transports.map(|id| format!("provider {id} to move to another replica")));
         }
         if drained && self.node.leads() {
-            waits_for.push("another leader".to_owned());
+            waits_for.push("a new leader".to_owned());
         }
         if drained && let Err(why) = status.goes_on_without(own) {
-            waits_for.push(format!("the others: {why}"));
+            waits_for.push(format!("the other nodes: {why}"));
         }
         let (name, may_stop) = (status.name.clone(), drained && waits_for.is_empty());
         Answer { node_id: own, name, drained, begins, may_stop, waits_for }
@@ -203,16 +212,19 @@ async fn drain(
     let Json(asked) = body.map_err(|rejection| bad(rejection.body_text()))?;
     let notice_ms = asked.notice_ms.unwrap_or(NOTICE_MS);
     if notice_ms > NOTICE_MS_MAX {
-        return Err(bad(format!("notice_ms is {notice_ms}; {NOTICE_MS_MAX} is the most")));
+        return Err(bad(format!("notice_ms is {notice_ms}, but the maximum is {NOTICE_MS_MAX}")));
     }
     let status = drains.node.status_probed().await;
     let unavailable = StatusCode::SERVICE_UNAVAILABLE;
     let own = status.node_id.ok_or_else(|| {
-        Problem::new(unavailable, "not_serving", "this node belongs to no group yet").later(500)
+        Problem::new(unavailable, "not_serving", "this node has not joined a cluster yet")
+            .later(500)
     })?;
     if let Some(id) = asked.node_id.filter(|id| *id != own) {
         if headers.contains_key(crate::raft::HOP) {
-            let why = format!("node {own} is at the address of node {id}; look at the status");
+            let why = format!(
+                "node {own} is running at the address of node {id}; check the cluster status"
+            );
             return Err(Problem::new(StatusCode::CONFLICT, "another_node", why));
         }
         return drains.node.ask_member(id, PATH, &asked, PASS_WITHIN).await.map(Json);
@@ -223,7 +235,8 @@ async fn drain(
             &operated
                 .bot()
                 .map_err(|_| {
-                    Problem::new(unavailable, "starting", "the bot starts; ask again").later(500)
+                    Problem::new(unavailable, "starting", "the bot is starting; retry in a moment")
+                        .later(500)
                 })?
                 .bot,
         ),

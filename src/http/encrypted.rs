@@ -1,10 +1,10 @@
-//! What a cluster listener does for whom, where TLS is required (guarantee K5).
+//! Access rules for a cluster listener that requires TLS.
 //!
-//! | how a request came | gets |
+//! | connection | access |
 //! |---|---|
-//! | encrypted, with a certificate of the group | everything, with the secret as ever |
-//! | from this machine, in clear | the console: a browser would warn of the certificate |
-//! | else | the process's health and its metrics |
+//! | TLS with a certificate that the cluster trusts | all routes; the secret is still required |
+//! | plaintext from this machine | the console, because a browser would warn about the certificate |
+//! | any other | health checks and metrics |
 
 use axum::Router;
 use axum::extract::Request;
@@ -16,7 +16,8 @@ use super::console;
 use super::error::ApiError;
 use crate::tls::accept::Channel;
 
-/// Refuses what did not come by TLS. For listeners that are served with
+/// Wraps `app` so that it rejects requests that did not arrive over TLS, with the exceptions listed
+/// in the [module documentation](self). Serve the result with
 /// [`serve_with`](super::listen::serve_with).
 pub fn require_tls(app: Router) -> Router {
     app.layer(from_fn(demand))

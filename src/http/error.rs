@@ -17,48 +17,48 @@ use crate::group::{ExecuteError, Unavailable};
 use crate::machine::Limit;
 use crate::types::{Fence, Incarnation, NameError, Revision};
 
-/// A refusal.
+/// An error response of the HTTP API.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ApiError {
-    /// The body is not the JSON that was expected.
-    #[error("the body is not the JSON expected here: {why} at {at}")]
+    /// The request body is not valid JSON or has the wrong structure.
+    #[error("invalid JSON body: {why} at {at}")]
     Json {
-        /// The JSON path of the fault, or its line and column.
+        /// The JSON path of the error, or its line and column.
         at: String,
-        /// What is wrong there, without the content.
+        /// A description of the error, which never quotes the body.
         why: String,
     },
-    /// A prefix, name or key is not acceptable.
+    /// A namespace, name or key is invalid.
     #[error("{0}")]
     Name(NameError),
-    /// A part of the path is not what it should be.
+    /// A path parameter is invalid.
     #[error("the {what} in the path is not {expected}")]
     Path {
-        /// Which part.
+        /// The name of the parameter.
         what: &'static str,
-        /// What it should be.
+        /// The expected format.
         expected: &'static str,
     },
-    /// The query string is not what it should be.
-    #[error("the query string is not acceptable: {why}")]
+    /// The query string is invalid.
+    #[error("invalid query string: {why}")]
     Query {
-        /// What is wrong.
+        /// A description of the error.
         why: String,
     },
-    /// A header is not what it should be.
-    #[error("the header {name} is not acceptable: {why}")]
+    /// A header is invalid.
+    #[error("invalid {name} header: {why}")]
     Header {
-        /// Which header.
+        /// The name of the header.
         name: &'static str,
-        /// What is wrong, and what is expected.
+        /// A description of the error and the expected format.
         why: &'static str,
     },
-    /// The body ended early, or came too slowly.
-    #[error("the body did not arrive whole; send it again")]
+    /// The request body was truncated or timed out.
+    #[error("the request body was truncated or timed out; retry the request")]
     BodyBroken,
     /// The body, or a value in it, is too large.
-    #[error("the body is over the limit of {max} bytes")]
+    #[error("the request body exceeds the limit of {max} bytes")]
     TooLarge {
         /// The limit, in bytes.
         max: usize,
@@ -66,29 +66,28 @@ pub enum ApiError {
     /// The secret is missing or wrong.
     #[error("send the cluster secret as `Authorization: Bearer SECRET`")]
     Unauthorized,
-    /// The connection is not encrypted, and here it has to be.
+    /// TLS is required, but the connection is not encrypted.
     #[error(
-        "this node takes encrypted connections only (`tls` is `require`): ask by https, with the \
-         certificates that `botmesh certificates` writes"
+        "this node accepts only TLS connections (`tls` is `require`); use https with the \
+         certificates from `botmesh certificates`"
     )]
     TlsRequired,
-    /// The connection is encrypted, and its other end has shown no certificate.
+    /// The client connected over TLS without a client certificate.
     #[error(
-        "show a certificate of this group: `botmesh certificates` writes one for programs that are \
-         no nodes"
+        "a client certificate for this cluster is required; create one with `botmesh certificates`"
     )]
     CertificateRequired,
     /// There is no such route.
-    #[error("there is no such route here; the cluster listener's /v1/openapi.json lists the API's")]
+    #[error("route not found; see /v1/openapi.json on the cluster listener for the API's routes")]
     NoRoute,
-    /// The route does not take this method.
-    #[error("this route does not take this method; the Allow header lists those it takes")]
+    /// The route does not support the request method.
+    #[error("method not allowed; the Allow header lists the methods that this route supports")]
     Method,
-    /// The session is not alive, or is another prefix's.
-    #[error("the session is not alive; open a new one, it does not come back")]
+    /// The session has ended or belongs to another namespace.
+    #[error("the session has expired or was closed and cannot be renewed; open a new one")]
     SessionExpired,
-    /// The ticket was never allocated in this prefix.
-    #[error("this ticket was never allocated in this prefix")]
+    /// The ticket was never issued in this namespace.
+    #[error("this ticket was never issued in this namespace")]
     UnknownTicket,
     /// The ticket has ended.
     #[error("this ticket was released, withdrawn or ended with its session")]
@@ -96,72 +95,79 @@ pub enum ApiError {
     /// The ticket belongs to another session.
     #[error("this ticket belongs to another session")]
     NotYours,
-    /// Somebody else has it.
-    #[error("held by another; try again when it is free")]
+    /// Another owner holds the lock or leader lease.
+    #[error("already held by another owner; retry after it is released")]
     Held {
-        /// The session that holds it; not told for locks, where it is the token.
+        /// The session that holds the lease. Omitted for locks, because it would reveal the lock
+        /// token.
         holder: Option<Incarnation>,
-        /// Under which fence.
+        /// The holder's fencing token.
         fence: Option<Fence>,
     },
-    /// The lock is not held under this token.
-    #[error("the lock is not held under this token (any more); acquire it again")]
+    /// The token does not hold the lock.
+    #[error("this token does not hold the lock; acquire the lock again")]
     StaleToken,
     /// There is no such checkpoint.
-    #[error("there is no checkpoint under this key")]
+    #[error("no checkpoint exists for this key")]
     NoCheckpoint,
-    /// A write without a condition.
+    /// The write has no `If-Match` or `If-None-Match` precondition.
     #[error("send If-Match: \"revision\" to replace, or If-None-Match: * to create")]
     ConditionRequired,
-    /// The condition does not hold.
-    #[error("another revision is there; read it and decide again")]
+    /// The precondition does not match the current revision.
+    #[error("the checkpoint's revision does not match; read it again and retry")]
     RevisionMismatch {
-        /// What is there.
+        /// The current revision, or `None` if the checkpoint does not exist.
         found: Option<Revision>,
     },
-    /// The fence does not hold the chat's turn.
-    #[error("this fence does not hold the chat's turn (any more); nothing was written")]
+    /// The fencing token does not hold the chat's turn.
+    #[error("this fencing token does not hold the chat's turn; nothing was written")]
     StaleFence,
-    /// The idempotency key came with another request before.
-    #[error("this Idempotency-Key came with another request before; nothing was done")]
+    /// The idempotency key was already used for a different request.
+    #[error(
+        "this Idempotency-Key was already used for a different request; the request was not \
+         executed"
+    )]
     KeyReused,
-    /// A bound was met.
-    #[error("{} is full; nothing was done", limit_words(.0))]
+    /// A limit was reached.
+    #[error("{} has reached its limit; the request was not executed", limit_words(.0))]
     Full(Limit),
-    /// Too many requests are under way at this node.
-    #[error("{in_flight} requests are under way at this node; try again later or ask another")]
+    /// This node has too many requests in flight.
+    #[error(
+        "this node is overloaded with {in_flight} requests in flight; retry later or use another \
+         node"
+    )]
     Overloaded {
-        /// How many.
+        /// The number of requests in flight.
         in_flight: usize,
     },
-    /// This node has as much of something as it takes.
-    #[error("{max} {what} are as many as this node takes; try again later or ask another")]
+    /// This node has reached a resource limit.
+    #[error("this node has reached its limit of {max} {what}; retry later or use another node")]
     Crowded {
-        /// Of what.
+        /// The limited resource.
         what: &'static str,
-        /// How many it takes.
+        /// The value of the limit.
         max: usize,
     },
-    /// Certainly not executed.
+    /// The request was not executed and will not be.
     #[error("{0}")]
     NotExecuted(Unavailable),
-    /// It may have been executed, or still be.
-    #[error("whether it was done is unknown ({0}); ask again under the same Idempotency-Key")]
+    /// The request may have been executed, or may still be executed later.
+    #[error("the outcome is unknown ({0}); retry with the same Idempotency-Key")]
     OutcomeUnknown(Unavailable),
-    /// The machine gave an answer that does not fit the command.
-    #[error("the group gave an answer that does not fit the request; this is a defect")]
+    /// The state machine returned a result that does not match the command. This is a bug.
+    #[error("the cluster returned an unexpected result for this request; this is a bug in Botmesh")]
     Defect,
 }
 
 fn limit_words(limit: &Limit) -> &'static str {
     match limit {
-        Limit::TicketsPerQueue => "the queue of this key",
-        Limit::Sessions => "the table of sessions",
-        Limit::IdempotencyKeys => "the table of idempotency keys of this prefix",
-        Limit::KeyBytes => "the key",
-        Limit::ValueBytes => "the value",
-        Limit::Prefixes => "the table of prefixes",
-        Limit::OutboxEntries => "the outbox of this chat",
+        Limit::TicketsPerQueue => "this key's queue",
+        Limit::Sessions => "the number of sessions",
+        Limit::IdempotencyKeys => "the number of idempotency keys in this namespace",
+        Limit::KeyBytes => "the key size",
+        Limit::ValueBytes => "the value size",
+        Limit::Prefixes => "the number of namespaces",
+        Limit::OutboxEntries => "this chat's outbox",
     }
 }
 
@@ -172,7 +178,7 @@ const SOON: Duration = Duration::from_millis(250);
 const LATER: Duration = Duration::from_secs(1);
 
 impl ApiError {
-    /// The status it is answered with.
+    /// Returns the HTTP status code of the response.
     pub fn status(&self) -> StatusCode {
         match self {
             Self::Json { .. }
@@ -204,7 +210,7 @@ impl ApiError {
         }
     }
 
-    /// The name programs match on.
+    /// Returns the stable, machine-readable error code.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Json { .. } => "malformed_json",
@@ -249,7 +255,7 @@ impl ApiError {
         }
     }
 
-    /// When to come again, where that may help.
+    /// Returns how long to wait before retrying, if a retry may succeed.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Full(Limit::KeyBytes | Limit::ValueBytes) => None,
@@ -259,7 +265,8 @@ impl ApiError {
         }
     }
 
-    /// Whether nothing happened and nothing will, where the status alone leaves it open.
+    /// Returns `true` if the request is known not to have been executed, for errors whose status
+    /// code alone leaves that open.
     pub fn not_executed(&self) -> bool {
         matches!(
             self,

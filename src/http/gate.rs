@@ -1,7 +1,7 @@
-//! Shedding at the door (guarantee M3): at most so many requests under way, the rest refused at once.
+//! Load shedding: limits the number of requests in flight and rejects the rest immediately.
 //!
-//! A request that waits for a place holds memory and a connection and is often given up by its
-//! caller before it is served; a refusal costs nothing and says when to come again.
+//! A queued request holds memory and a connection, and its caller often times out before it is
+//! served. A rejection is cheap and tells the caller when to retry.
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::error::ApiError;
 
-/// How many requests may be under way. Clones share the places.
+/// A limit on the number of requests in flight. Clones share the same limit.
+#[doc(alias("concurrency limit", "load shedding"))]
 #[derive(Clone, Debug)]
 pub struct Gate {
     places: Arc<Semaphore>,
@@ -20,7 +21,7 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// A gate with `max` places.
+    /// Creates a gate that admits up to `max` concurrent requests.
     pub fn new(max: usize) -> Self {
         let max = max.min(Semaphore::MAX_PERMITS);
         Self { places: Arc::new(Semaphore::new(max)), max }
@@ -41,13 +42,14 @@ impl Gate {
         self.enter().ok_or(ApiError::Overloaded { in_flight: self.max })
     }
 
-    /// Requests under way.
+    /// Returns the number of requests in flight.
     pub fn in_flight(&self) -> usize {
         self.max - self.places.available_permits()
     }
 }
 
-/// Middleware: lets a request through while there is a place, else answers 503.
+/// Runs the request if the gate has capacity, and responds with 503 otherwise. Use this function as
+/// axum middleware.
 pub async fn admit(State(gate): State<Gate>, request: Request, next: Next) -> Response {
     match gate.place() {
         Ok(_place) => next.run(request).await,

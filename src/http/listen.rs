@@ -1,15 +1,13 @@
-//! A listener with bounds.
+//! An HTTP/1 server with resource limits and graceful shutdown.
 //!
-//! Problem: whoever can reach a port can open connections without end, send headers a byte a
-//! minute, or keep a stopping process alive with one open stream. Idea: own accept loop over
-//! hyper's HTTP/1 connection, which bounds the size and number of headers and the time they take
-//! (`axum::serve` bounds none of them), a place for each connection ([`ConnectionSlots`]), a few more in which
-//! those are refused for whom there is none, and a stop in two steps: connections are told to finish,
-//! then after [`Limits::grace`] they are dropped.
+//! Anyone who can reach a port can open unlimited connections, send headers one byte at a time, or
+//! delay shutdown with an open stream. Unlike `axum::serve`, this server limits the size, number
+//! and arrival time of headers, and the number of connections (see [`ConnectionSlots`]). On
+//! shutdown it asks connections to finish, and drops them after [`Limits::grace`].
 //!
-//! Invariants: at most [`Limits::connections_max`] connections are served, and an eighth as many
-//! refused at a time; what comes beyond waits in the kernel's queue, and not for long. Every
-//! connection's task is owned and awaited by [`serve`]; when `serve` returns, none is left.
+//! At most [`Limits::connections_max`] connections are served at once, and up to an eighth as many
+//! are accepted only to be rejected. Further connections wait briefly in the kernel's queue. When
+//! [`serve`] returns, all connection tasks have ended.
 
 use std::convert::Infallible;
 use std::io;
@@ -40,20 +38,20 @@ use crate::tls::Tls;
 use crate::tls::accept::{Channel, accept as accept_tls};
 use crate::tls::stream::Stream;
 
-/// The bounds of a listener (guarantees K5, M3).
+/// The resource limits of a listener.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Open connections. For a further one an idle one is closed; where none is idle, it is answered
-    /// 503.
+    /// The maximum number of open connections. At the limit, a new connection evicts an idle one,
+    /// or receives 503 if none is idle.
     pub connections_max: usize,
-    /// Bytes of a request's head. More → 431.
+    /// The maximum size in bytes of the request line and headers. Larger requests receive 431.
     pub head_bytes_max: usize,
-    /// Headers of a request. More → 431.
+    /// The maximum number of request headers. Requests with more receive 431.
     pub headers_max: usize,
-    /// How long a request's head may take, how long a connection may idle between two, and how long a
-    /// client may take nothing of what it is sent.
+    /// The timeout for receiving a request's headers, for idling between requests, and for a client
+    /// that stops reading its response.
     pub head_time_max: Duration,
-    /// How long open requests may go on once the listener stops.
+    /// How long requests in flight may continue after shutdown begins.
     pub grace: Duration,
 }
 
@@ -76,7 +74,8 @@ const LAST_LOOK: Duration = Duration::from_millis(20);
 /// How long a connection may take to be refused.
 const REFUSAL_MAX: Duration = Duration::from_secs(2);
 
-/// Serves until `stop`, then finishes what is open within the grace.
+/// Serves `app` until `stop` is canceled, then waits up to [`Limits::grace`] for requests in
+/// flight.
 pub async fn serve(
     listener: TcpListener,
     app: Router,
@@ -86,8 +85,8 @@ pub async fn serve(
     serve_in(ConnectionSlots::new(limits.connections_max), listener, app, limits, stop).await
 }
 
-/// As [`serve`], with places that others look at. They bound the connections, and
-/// [`Limits::connections_max`] does not.
+/// Serves `app` like [`serve`], but with shared connection slots that can be monitored. The slots
+/// replace [`Limits::connections_max`].
 pub async fn serve_in(
     places: ConnectionSlots,
     listener: TcpListener,
@@ -98,8 +97,8 @@ pub async fn serve_in(
     serve_with(Tls::off(), places, listener, app, limits, stop).await
 }
 
-/// As [`serve_in`], for a cluster listener that speaks TLS to whoever begins with it. Where TLS is required,
-/// put [`require_tls`](super::encrypted::require_tls) around the application.
+/// Serves `app` like [`serve_in`], and also accepts TLS connections on the same port. To make TLS
+/// mandatory, wrap `app` in [`require_tls`](super::encrypted::require_tls).
 pub async fn serve_with(
     tls: Tls,
     places: ConnectionSlots,
@@ -138,7 +137,11 @@ pub async fn serve_with(
         places.refuse();
         let max = places.max();
         if let Some(times) = no_place.happened() {
-            tracing::warn!(times, max, "connections were refused: all places are busy");
+            tracing::warn!(
+                times,
+                max,
+                "rejected connections because all connection slots are busy"
+            );
         }
         let door = door.clone();
         open.spawn(async move {
@@ -150,7 +153,7 @@ pub async fn serve_with(
     drop(listener);
     let all_done = async { while open.join_next().await.is_some() {} };
     if tokio::time::timeout(limits.grace, all_done).await.is_err() {
-        tracing::warn!(left = open.len(), grace = ?limits.grace, "connections dropped at stop");
+        tracing::warn!(left = open.len(), grace = ?limits.grace, "dropped connections that were still open at shutdown");
         open.shutdown().await;
     }
     drop(guard);
@@ -180,7 +183,7 @@ async fn accept(
                 io::ErrorKind::InvalidInput => return Err(error),
                 _ => {
                     if let Some(times) = trouble.happened() {
-                        tracing::warn!(%error, times, "accept failed; trying again");
+                        tracing::warn!(%error, times, "failed to accept a connection; retrying");
                     }
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }

@@ -1,8 +1,7 @@
-//! Figures in Prometheus' text format (guarantee K7).
+//! Metrics in the Prometheus text format.
 //!
-//! The format is three kinds of lines, and the figures already live elsewhere: in the machine, in
-//! the node, in one table of answers here. So they are written out at the scrape; no registry
-//! keeps a second copy of them.
+//! There is no metrics registry. Each scrape reads the current values from the state machine, the
+//! node, the bot and the request counters.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -16,21 +15,21 @@ use parking_lot::Mutex;
 
 use crate::bot::Bot;
 
-/// The content type of the format.
+/// The content type of the Prometheus text format.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// A scrape being written.
+/// A buffer for the response to one scrape.
 #[derive(Debug, Default)]
 pub struct Text(String);
 
 impl Text {
-    /// Starts a family: every line of it follows before the next family starts.
+    /// Starts a metric family. Write all of its samples before starting the next family.
     pub fn family(&mut self, name: &str, kind: &str, help: &str) {
         // Writing to a String cannot fail.
         let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
-    /// One line.
+    /// Writes one sample with the given labels.
     pub fn line(&mut self, name: &str, labels: &[(&str, &str)], value: f64) {
         self.0.push_str(name);
         for (index, (label, text)) in labels.iter().enumerate() {
@@ -44,25 +43,25 @@ impl Text {
         let _ = writeln!(self.0, " {value}");
     }
 
-    /// A family of one gauge.
+    /// Writes a gauge with a single unlabeled sample.
     pub fn gauge(&mut self, name: &str, help: &str, value: u64) {
         self.family(name, "gauge", help);
         self.line(name, &[], value as f64);
     }
 
-    /// A family of one counter.
+    /// Writes a counter with a single unlabeled sample.
     pub fn counter(&mut self, name: &str, help: &str, value: u64) {
         self.family(name, "counter", help);
         self.line(name, &[], value as f64);
     }
 
-    /// What was written.
+    /// Returns the finished response body.
     pub fn finish(self) -> String {
         self.0
     }
 }
 
-/// Writes what a bot counted (guarantee H1), each figure as `botmesh_{name}_total`.
+/// Writes the bot's counters, each as `botmesh_{name}_total`.
 pub fn write_bot(text: &mut Text, bot: &Bot) {
     let mut family = "";
     for figure in bot.figures() {
@@ -124,19 +123,23 @@ impl Requests {
         response
     }
 
-    /// Writes the families.
+    /// Writes the request count and duration metrics.
     pub fn write(&self, text: &mut Text) {
         let table = self.table.lock().clone();
         let rows =
             table.iter().flat_map(|(route, answers)| answers.iter().map(move |one| (route, one)));
-        text.family("botmesh_http_requests_total", "counter", "Answers by route and status");
+        text.family("botmesh_http_requests_total", "counter", "HTTP responses by route and status");
         for (route, ((method, status), row)) in rows.clone() {
             let status = status.to_string();
             let labels = [("route", route.as_str()), ("method", *method), ("status", &*status)];
             text.line("botmesh_http_requests_total", &labels, row.count as f64);
         }
         let seconds = "botmesh_http_request_seconds_total";
-        text.family(seconds, "counter", "Time from head to answer, long polls included");
+        text.family(
+            seconds,
+            "counter",
+            "Total time from request headers to response, including long polls",
+        );
         for (route, ((method, status), row)) in rows.clone() {
             let status = status.to_string();
             let labels = [("route", route.as_str()), ("method", *method), ("status", &*status)];
@@ -145,8 +148,10 @@ impl Requests {
     }
 }
 
-/// Middleware that counts. Methods beyond the usual and paths without a route share one name each,
-/// so that a stranger cannot grow the table.
+/// Counts a request. Use this function as axum middleware.
+///
+/// Unusual methods share one label value, as do unmatched paths, so clients cannot create unlimited
+/// time series.
 pub async fn count(State(requests): State<Requests>, request: Request, next: Next) -> Response {
     requests.counted(request, |request| next.run(request)).await
 }

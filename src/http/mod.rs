@@ -1,22 +1,24 @@
-//! Everything that speaks HTTP to the outside: the *cluster* listener (Raft, administration,
-//! coordination API, metrics) and the *public* one (webhooks, web chat).
+//! HTTP servers and routes.
 //!
-//! | module | holds |
+//! A node has two listeners. The *cluster* listener serves Raft, administration, the coordination
+//! API, remote bots and metrics. The *public* listener serves webhooks and the web chat. To add the
+//! public routes to your own axum application, use [`Bot::router`](crate::bot::Bot::router).
+//!
+//! | module | purpose |
 //! |---|---|
-//! | [`console`] | a page that shows a group as it is |
-//! | [`coordination`] | the coordination API for programs in any language (guarantee K6) |
-//! | [`cluster`] | the cluster listener's routes behind the secret, and the three open ones (K5, K7) |
-//! | [`drain`] | prepares the stop of a node |
-//! | `remote` | the connections of bots that embed no node (L8) |
-//! | [`operate`] | what operators ask of the bot |
-//! | [`public`] | webhooks of the providers, `bot.router()` (L9) |
-//! | [`webchat`] | the chat page and its stream of replies |
-//! | [`listen`] | a listener with bounds and an orderly stop |
-//! | [`encrypted`] | who is served where TLS is required (K5) |
-//! | [`places`] | who has a connection, and who makes room |
-//! | [`descriptors`] | how many connections the process can have, and who gets them |
-//! | [`metrics`] | Prometheus' text format |
-//! | [`gate`] | shedding at the door (M3) |
+//! | [`console`] | a web page that shows the cluster's state |
+//! | [`coordination`] | the coordination API, for programs in any language |
+//! | [`cluster`] | the cluster listener's routes, health checks and authentication |
+//! | [`drain`] | draining a node before it stops |
+//! | [`operate`] | dead letters and chat inspection for operators |
+//! | [`public`] | the providers' webhooks |
+//! | [`webchat`] | the chat page and its reply stream |
+//! | [`listen`] | an HTTP server with limits and graceful shutdown |
+//! | [`encrypted`] | access rules when TLS is required |
+//! | [`connection_slots`] | connection limits and eviction of idle connections |
+//! | [`descriptors`] | dividing the file descriptor limit |
+//! | [`metrics`] | the Prometheus text format |
+//! | [`gate`] | load shedding |
 
 pub mod cluster;
 pub mod connection_slots;

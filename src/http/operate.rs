@@ -1,10 +1,10 @@
-//! What operators ask of the bot, behind the cluster secret: what was given up, and how a chat stands.
+//! Operator routes for managing dead letters and inspecting chats. They require the cluster secret.
 //!
-//! | request | answer |
+//! | request | response |
 //! |---|---|
 //! | `GET /bot/dead` | `{messages: [{ticket, id, chat, attempts}], replies: [{id, chat, why, at_ms}]}` |
-//! | `POST /bot/dead` `{id, action: "retry" or "drop"}` | `{done}`: of a message the `id` is its ticket |
-//! | `GET /bot/chat?key=KEY[&all]` | how it stands; with `all`, also what is kept of it, texts included |
+//! | `POST /bot/dead` `{id, action: "retry" or "drop"}` | `{done}`; for a message, pass its ticket as `id` |
+//! | `GET /bot/chat?key=KEY[&all]` | the chat's status; with `all`, also its stored data, including message text |
 
 use std::sync::{Arc, OnceLock};
 
@@ -21,7 +21,8 @@ use crate::group::{Group, look};
 use crate::provider::webhook::form_pairs;
 use crate::types::{ChatKey, Prefix, TicketId};
 
-/// The bot that is asked; there is none before it is built.
+/// A handle to the bot that the operator routes act on. It is empty until [`Operated::set`] is
+/// called.
 #[derive(Clone, Default)]
 pub struct Operated(Arc<OnceLock<OperatedBot>>);
 
@@ -39,7 +40,7 @@ impl std::fmt::Debug for Operated {
 }
 
 impl Operated {
-    /// The bot is there, under this prefix of the group.
+    /// Sets the bot, its cluster and its namespace.
     pub fn set(&self, bot: Bot, group: Arc<dyn Group>, prefix: Prefix) {
         // There is one bot a process.
         let _ = self.0.set(OperatedBot { bot, group, prefix });
@@ -47,9 +48,9 @@ impl Operated {
 
     pub(super) fn bot(&self) -> Result<&OperatedBot, Problem> {
         let unavailable = StatusCode::SERVICE_UNAVAILABLE;
-        self.0
-            .get()
-            .ok_or_else(|| Problem(unavailable, "starting", "the bot starts; ask again".into()))
+        self.0.get().ok_or_else(|| {
+            Problem(unavailable, "starting", "the bot is starting; retry in a moment".into())
+        })
     }
 }
 
@@ -66,7 +67,7 @@ fn unread(error: impl std::fmt::Display) -> Problem {
     Problem(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error.to_string())
 }
 
-/// The routes.
+/// Returns the router for `/bot/dead` and `/bot/chat`.
 pub fn router(operated: Operated) -> Router {
     Router::new()
         .route("/bot/dead", get(dead).post(resolve_dead_letter))
@@ -126,8 +127,7 @@ async fn resolve_dead_letter(
     match done.map_err(unread)? {
         true => Ok(Json(json!({ "done": true }))),
         false => {
-            let why =
-                format!("nothing that was given up has the id {id:?}; GET /bot/dead lists all");
+            let why = format!("no dead letter has the id {id:?}; GET /bot/dead lists them");
             Err(Problem(StatusCode::NOT_FOUND, "unknown_id", why))
         }
     }
@@ -142,8 +142,8 @@ async fn chat(
     let named =
         |wanted: &str| asked.iter().find(|(name, _)| name == wanted).map(|(_, value)| value);
     let bad = |why: String| Problem(StatusCode::BAD_REQUEST, "bad_chat", why);
-    let key =
-        named("key").ok_or_else(|| bad("say which: /bot/chat?key=CHANNEL:CHAT".to_owned()))?;
+    let key = named("key")
+        .ok_or_else(|| bad("missing `key` parameter; use /bot/chat?key=CHANNEL:CHAT".to_owned()))?;
     let chat: ChatKey = key.parse().map_err(|why: crate::types::NameError| bad(why.to_string()))?;
     let handle = bot.handle();
     let status = handle.chat_status(&chat).await.map_err(unread)?;

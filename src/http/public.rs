@@ -1,8 +1,8 @@
-//! The public side: webhooks of the providers, and the chat page.
+//! The public listener's routes: provider webhooks and the chat page.
 //!
-//! A provider's webhook knows no HTTP framework: it is given a request whose body is read and
-//! bounded, and answers with status, headers and body. What it answers 200 was committed before
-//! (guarantee G1); that is the provider's and the link's business, not this layer's.
+//! A provider's webhook is independent of any HTTP framework. This module reads the request body up
+//! to a size limit and passes it to the webhook, which returns a status, headers and a body. The
+//! webhook responds with 200 only after its messages are committed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,22 +23,22 @@ use crate::provider::{Link, Webhook, WebhookRequest, webchat};
 use crate::store::Store;
 
 impl Bot {
-    /// The webhooks of its providers, under `/webhooks/{id}`, and, where it has the web chat
-    /// provider, the chat page at `/` and `/chat`: to be nested into the user's own app (guarantee L9).
-    /// It binds nothing.
+    /// Returns a router to mount in your own axum application. It serves the providers' webhooks at
+    /// `/webhooks/{id}` and, if the bot has a web chat provider, the chat page at `/` and `/chat`.
+    /// It does not bind a port.
     ///
-    /// An open page holds a connection until the bot stops. A server that lets its connections end
-    /// waits for that, so stop the bot as part of the server's shutdown, not after it:
+    /// An open chat page holds its connection until the bot stops, and a graceful shutdown waits
+    /// for open connections. Stop the bot as part of the server's shutdown, not after it:
     ///
     /// ```
     /// # use botmesh::bot::Bot;
     /// # async fn serve(bot: Bot, listener: tokio::net::TcpListener) -> std::io::Result<()> {
-    /// # let signal = async {}; // Ctrl-C, say
+    /// # let signal = async {}; // for example, Ctrl-C
     /// let app: axum::Router = axum::Router::new().nest("/bot", bot.router());
     /// let shutdown = async move {
     ///     signal.await;
     ///     if let Err(error) = bot.stop().await {
-    ///         eprintln!("the bot stopped in disorder: {error}");
+    ///         eprintln!("the bot did not stop cleanly: {error}");
     ///     }
     /// };
     /// axum::serve(listener, app).with_graceful_shutdown(shutdown).await
@@ -57,8 +57,8 @@ impl Bot {
     }
 }
 
-/// The whole public listener of a bot: webhooks, and the chat page, which knows the other nodes
-/// and may be used from theirs.
+/// Builds the public listener's router: the bot's webhooks and the chat page. The page can fail
+/// over to the nodes listed in `page`, and their pages can use this node.
 pub fn router(bot: &Bot, page: chat_page::Options) -> Router {
     let hooks = webhooks(Webhooks {
         hooks: bot.webhooks().into_iter().collect(),
@@ -73,27 +73,28 @@ pub fn router(bot: &Bot, page: chat_page::Options) -> Router {
         .layer(cors)
 }
 
-/// The largest webhook body, in bytes (guarantee M3).
+/// The maximum size of a webhook request body, in bytes.
 pub const WEBHOOK_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The memory for webhook bodies under way that are larger than most. Media come as links, so a
 /// provider needs little of it.
 const LARGE_BODIES_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Webhook requests under way; further ones are refused with 503 and come again.
+/// The maximum number of webhook requests in flight. Further requests receive 503, so that the
+/// platform retries them.
 pub const WEBHOOKS_IN_FLIGHT_MAX: usize = 2_048;
 
-/// Webhooks of one bot, and what they work with.
+/// A bot's webhooks and their dependencies.
 pub struct Webhooks {
-    /// By provider's id.
+    /// The webhooks, keyed by provider id.
     pub hooks: HashMap<String, Arc<dyn Webhook>>,
-    /// The way to the bot.
+    /// The link that delivers incoming messages to the bot.
     pub link: Link,
     /// The bot's store.
     pub store: Arc<dyn Store>,
 }
 
-/// `/webhooks/{id}` and everything below it, for each provider.
+/// Returns a router that serves `/webhooks/{id}` and its subpaths for each provider.
 pub fn webhooks<S: Clone + Send + Sync + 'static>(webhooks: Webhooks) -> Router<S> {
     Router::new()
         .route("/webhooks/{provider}", any(handle))

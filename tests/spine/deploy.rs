@@ -80,7 +80,7 @@ async fn l7_a_drained_node_hands_on_what_it_does_and_works_as_ever_when_that_is_
     // One at a time.
     let second = format!("n{}", other + 1);
     let (code, _, said) = ask(cluster, other, &["drain", &second]).await;
-    assert!(code == 6 && said.contains("drained already"), "{code} {said}");
+    assert!(code == 6 && said.contains("already drained"), "{code} {said}");
 
     let (code, said, _) = ask(cluster, other, &["drain", &name, "--undo"]).await;
     assert!(code == 0 && said.contains("works as ever"), "{said}");
@@ -98,13 +98,13 @@ async fn l7_a_drain_waits_for_what_is_at_work_and_says_so() {
     let demo = Demo::new(cluster.public());
     demo.post(0, "m", "ann", "slow").await;
     let (code, _, said) = ask(&cluster, 0, &["drain", "--notice", "0s"]).await;
-    assert!(code == 0 && said.contains("a message at work"), "{code} {said}");
+    assert!(code == 0 && said.contains("1 message in flight"), "{code} {said}");
     cluster.nodes[0].signal(Signal::TERM);
     assert!(cluster.nodes[0].wait_ended(20 * SECOND).await.success());
     assert_eq!(demo.answer_to(1, "m", "ann", 10 * SECOND).await.text, "done");
     // With one away, no other may go.
     let (code, _, said) = ask(&cluster, 1, &["drain", "--wait", "0s"]).await;
-    assert!(code == 5 && said.contains("bring the others back first"), "{code} {said}");
+    assert!(code == 5 && said.contains("restore the other nodes first"), "{code} {said}");
     assert!(cluster.is_ready(1).await);
     let noted = std::fs::read_to_string(notes.path()).unwrap();
     let begun = noted.lines().filter(|line| line.starts_with("begins ")).count();

@@ -90,14 +90,14 @@ async fn l2_the_console_shows_a_group_and_kills_a_node_on_demand() {
     let kill = page.find(Locator::Css("button[aria-label='Kill n3']")).await.unwrap();
     kill.click().await.unwrap();
     cluster.nodes[2].wait_ended(PATIENCE).await;
-    shows(&page, "#events", "n3 is gone").await;
-    shows(&page, "#nodes", "gone").await;
+    shows(&page, "#events", "n3 is unreachable").await;
+    shows(&page, "#nodes", "unreachable").await;
     // The picture of the manual.
     page.set_window_size(1_240, 760).await.unwrap();
     let picture = page.screenshot().await.unwrap();
     std::fs::write(concat!(env!("CARGO_TARGET_TMPDIR"), "/console.png"), picture).unwrap();
     cluster.restart(2).await;
-    shows(&page, "#events", "n3 is back").await;
+    shows(&page, "#events", "n3 is up").await;
     // On a phone the page is no wider than the screen.
     page.set_window_size(390, 800).await.unwrap();
     let fits = "return document.documentElement.scrollWidth <= window.innerWidth;";
@@ -143,13 +143,13 @@ async fn l2_dead_letters_are_dropped_and_sent_again_by_keyboard() {
         shows(&page, "#dead", &format!("telegram:{chat}")).await;
     };
     refuse(7).await;
-    tab_to(&page, "Drop", "telegram:7").await;
+    tab_to(&page, "Discard", "telegram:7").await;
     // The table changes under the focus.
     refuse(8).await;
     press(&page, Key::Enter).await;
-    tab_to(&page, "Again", "telegram:8").await;
+    tab_to(&page, "Retry", "telegram:8").await;
     press(&page, Key::Enter).await;
-    shows(&page, "#dead", "nothing").await;
+    shows(&page, "#dead", "No dead letters").await;
     let until = Instant::now() + PATIENCE;
     while api.sent_to(8) != ["echo: hi"] {
         assert!(Instant::now() < until, "{:?}", api.sent_to(8));

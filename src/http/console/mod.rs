@@ -1,13 +1,13 @@
-//! The console: a page on the cluster listener that shows a group as it is, for people.
+//! The console: a web page on the cluster listener that shows the cluster's current state.
 //!
-//! | request | answer |
+//! | request | response |
 //! |---|---|
-//! | `GET /console` | the page; it holds no data |
-//! | `GET /console?code=CODE` | a cookie for the browser, and on to the page |
-//! | `GET /console/state?after=N` | what happened after event N, the busiest chats, the work of the last hour |
-//! | `POST /console/kill` `{node_id}` | ends a node's process at once; under `up` alone, which starts it again |
+//! | `GET /console` | the static page, which contains no data |
+//! | `GET /console?code=CODE` | a session cookie and a redirect to the page |
+//! | `GET /console/state?after=N` | events after number N, the busiest chats and the last hour's activity |
+//! | `POST /console/kill` `{node_id}` | kills a node's process; available only under `botmesh up`, which restarts it |
 //!
-//! The page reads the cluster's status and what was given up besides. What was said in chats it never shows.
+//! The page also reads the cluster status and the dead letters. It never shows message content.
 
 pub(crate) mod pass;
 
@@ -59,7 +59,7 @@ struct Happened {
     chat: Option<String>,
 }
 
-/// See the module. Cheap to clone.
+/// The state behind the console's routes. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Console {
     secret: Secret,
@@ -71,13 +71,14 @@ pub struct Console {
 }
 
 impl Console {
-    /// A console of this node. `may_kill` = it may end processes: who ends is started again.
+    /// Creates the console for `node`. Set `may_kill` to let the console kill node processes, and
+    /// only if a supervisor restarts them.
     pub fn new(node: Node, operated: Operated, secret: Secret, may_kill: bool) -> Self {
         let (used, happened) = (Arc::default(), Arc::default());
         Self { secret, node, operated, used, happened, may_kill }
     }
 
-    /// Its routes.
+    /// Returns the router for `/console` and its subpaths.
     pub fn router(&self) -> Router {
         Router::new()
             .route("/console", get(page))
@@ -86,7 +87,7 @@ impl Console {
             .with_state(self.clone())
     }
 
-    /// Remembers what happens to a bot, until that ends.
+    /// Records the bot's events for display until the bot stops.
     pub fn follow(&self, bot: &Bot) {
         let (mut events, happened) = (bot.events(), self.happened.clone());
         task::spawn(async move {
@@ -111,17 +112,19 @@ fn in_words(event: &Event) -> Option<(String, Option<String>)> {
     let of = |key: &String| Some(key.clone());
     Some(match event {
         Event::Handover { key, name, outcome } => {
-            (format!("the conversation {name} changed hands: {outcome:?}"), of(key))
+            (format!("conversation {name} moved to another replica: {outcome:?}"), of(key))
         }
-        Event::LeaseLost { key, reason } => {
-            (format!("a right to act was lost: {reason:?}"), of(key))
+        Event::LeaseLost { key, reason } => (format!("lease lost: {reason:?}"), of(key)),
+        Event::SendUnknown { key, .. } => {
+            ("the delivery status of a reply is unknown".to_owned(), of(key))
         }
-        Event::SendUnknown { key, .. } => ("a reply may have arrived or not".to_owned(), of(key)),
-        Event::Undelivered { key, why, .. } => (format!("a reply was given up: {why}"), of(key)),
+        Event::Undelivered { key, why, .. } => {
+            (format!("a reply was dead-lettered: {why}"), of(key))
+        }
         Event::DeadLetter { key, ticket, .. } => {
-            (format!("message {ticket} was given up"), of(key))
+            (format!("message {ticket} was dead-lettered"), of(key))
         }
-        Event::JobGivenUp { id, .. } => (format!("the job {id} was given up for this time"), None),
+        Event::JobGivenUp { id, .. } => (format!("this run of job {id} was abandoned"), None),
         Event::Error { key, error } => (format!("error: {error}"), key.clone()),
         _ => return None,
     })
@@ -212,18 +215,24 @@ async fn kill(
 ) -> Result<Json<Value>, Problem> {
     if !console.may_kill {
         let why =
-            "this is for groups that `up` has started, which starts the node again".to_owned();
+            "nodes can only be killed in a cluster started with `botmesh up`, which restarts them"
+                .to_owned();
         return Err(Problem(StatusCode::FORBIDDEN, "not_under_up", why));
     }
     let status = console.node.status();
     if status.node_id == Some(node_id) {
-        tracing::warn!("the console ends this process");
+        tracing::warn!("exiting because this node was killed from the console");
         // As a crash would: nothing is said, nothing is given back.
         let _ =
             rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
     }
-    let unknown =
-        || Problem(StatusCode::NOT_FOUND, "unknown_node", format!("there is no node {node_id}"));
+    let unknown = || {
+        Problem(
+            StatusCode::NOT_FOUND,
+            "unknown_node",
+            format!("node {node_id} is not a member of the cluster"),
+        )
+    };
     let node = status.nodes.iter().find(|node| node.id == node_id).ok_or_else(unknown)?;
     // It has no time to answer.
     let kill = json!({ "node_id": node_id });

@@ -21,14 +21,14 @@ pub(crate) struct Once {
     pub(crate) fingerprint: [u8; 16],
 }
 
-/// How long calls may take.
+/// Timeouts for the coordination API.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How long the group may take over one command or one barrier.
+    /// The timeout for one command or linearizable read.
     pub deadline: Duration,
-    /// The longest a long poll waits, whatever the caller asks.
+    /// The maximum duration of a long poll, regardless of the caller's `wait_ms`.
     pub wait_max: Duration,
-    /// Ends long polls when this node stops: they answer how things stand.
+    /// Cancel this token at shutdown to make pending long polls return their current status.
     pub stop: CancellationToken,
 }
 

@@ -130,7 +130,7 @@ impl<Q, B> Call<Q, B> {
     /// The lead's name in the path.
     pub(crate) fn lead(&self) -> Result<String, ApiError> {
         let name = self.params.get("name");
-        check_key("lead name", name)?;
+        check_key("leader lease name", name)?;
         Ok(name.to_owned())
     }
 
@@ -199,7 +199,7 @@ pub(crate) fn header<'a>(
     let mut values = headers.get_all(name).iter();
     let first = values.next();
     match values.next() {
-        Some(_) => Err(ApiError::Header { name, why: "it was sent more than once" }),
+        Some(_) => Err(ApiError::Header { name, why: "sent more than once" }),
         None => Ok(first.map(|value| value.as_bytes())),
     }
 }
@@ -213,7 +213,7 @@ fn once_key(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
     }
     match std::str::from_utf8(value) {
         Ok(text) if text.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(Some(text.to_owned())),
-        _ => Err(fault("use printable ASCII without blanks")),
+        _ => Err(fault("use printable ASCII without whitespace")),
     }
 }
 

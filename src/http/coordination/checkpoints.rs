@@ -35,7 +35,7 @@ pub(crate) async fn read(
         None | Some("linearizable") => api.barrier().await?,
         Some("local") => {}
         Some(_) => {
-            let why = "consistency is `linearizable` or `local`".to_owned();
+            let why = "consistency must be `linearizable` or `local`".to_owned();
             return Err(ApiError::Query { why });
         }
     }
@@ -65,7 +65,7 @@ pub(crate) async fn delete(State(api): State<Api>, call: Call) -> Result<Respons
     let row = RowKey { table: Table::Checkpoint, prefix: call.prefix()?, key: call.chat()? };
     let expect = condition(&call.headers)?;
     let Expect::Revision(deleted) = expect else {
-        let why = "a DELETE takes If-Match: \"revision\"";
+        let why = "DELETE requires If-Match: \"revision\"";
         return Err(ApiError::Header { name: "If-None-Match", why });
     };
     let op = Op::Delete { row: row.clone(), expect };
@@ -102,12 +102,12 @@ fn condition(headers: &HeaderMap) -> Result<Expect, ApiError> {
     match (replace, create) {
         (None, None) => Err(ApiError::ConditionRequired),
         (Some(_), Some(_)) => {
-            let why = "send either it or If-None-Match, not both";
+            let why = "cannot be combined with If-None-Match";
             Err(ApiError::Header { name: "If-Match", why })
         }
         (None, Some(b"*")) => Ok(Expect::Absent),
         (None, Some(_)) => {
-            Err(ApiError::Header { name: "If-None-Match", why: "only * is taken here" })
+            Err(ApiError::Header { name: "If-None-Match", why: "only * is supported" })
         }
         (Some(tag), None) => revision(tag).map(Expect::Revision),
     }
@@ -115,7 +115,7 @@ fn condition(headers: &HeaderMap) -> Result<Expect, ApiError> {
 
 /// The revision of a strong entity tag. A well-formed tag that is none of ours matches nothing.
 fn revision(tag: &[u8]) -> Result<Revision, ApiError> {
-    let why = "send one revision in double quotes, as the ETag of a GET has it";
+    let why = "expected one revision in double quotes, as in the ETag of a GET response";
     let fault = ApiError::Header { name: "If-Match", why };
     let inner = tag
         .strip_prefix(b"\"")
@@ -137,11 +137,11 @@ fn authority(prefix: &Prefix, headers: &HeaderMap) -> Result<Authority, ApiError
         (None, None) => return Ok(Authority::Nobody),
         (Some(fence), Some(chat)) => (fence, chat),
         (Some(_), None) => {
-            let why = "it goes with Botmesh-Chat, which is missing";
+            let why = "requires the Botmesh-Chat header";
             return Err(ApiError::Header { name: "Botmesh-Fence", why });
         }
         (None, Some(_)) => {
-            let why = "it goes with Botmesh-Fence, which is missing";
+            let why = "requires the Botmesh-Fence header";
             return Err(ApiError::Header { name: "Botmesh-Chat", why });
         }
     };
@@ -150,11 +150,11 @@ fn authority(prefix: &Prefix, headers: &HeaderMap) -> Result<Authority, ApiError
         .filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()))
         .and_then(|text| text.parse().ok());
     let Some(number) = number else {
-        let why = "it is an unsigned integer";
+        let why = "expected an unsigned integer";
         return Err(ApiError::Header { name: "Botmesh-Fence", why });
     };
     let Ok(name) = std::str::from_utf8(chat) else {
-        return Err(ApiError::Header { name: "Botmesh-Chat", why: "it is not UTF-8" });
+        return Err(ApiError::Header { name: "Botmesh-Chat", why: "not valid UTF-8" });
     };
     check_chat(name)?;
     let queue = QueueKey { kind: QueueKind::Turn, prefix: prefix.clone(), name: name.to_owned() };

@@ -1,29 +1,25 @@
-//! The coordination API (guarantee K6): sessions, turns, leads, locks and checkpoints as JSON over
-//! HTTP, for programs in any language.
+//! The coordination API: sessions, turns, leader leases, locks and checkpoints as JSON over HTTP,
+//! for programs in any language.
 //!
-//! Problem: outside programs act on what they are told here, so an answer must never be older than
-//! its question, and a question asked twice must act once. Idea: every write is one command that
-//! the group executes exactly once and that is answered after *this* node applied it; what is then
-//! read from this node's machine is at least as new as the write. Every read but
-//! `?consistency=local` first passes the group's barrier (ReadIndex). So every answer is true at
-//! some instant between question and answer: the API is linearizable, through any node.
+//! The API is linearizable through any node. Each write is one command that the cluster executes
+//! exactly once, and the response is sent after the receiving node has applied it. Each read first
+//! confirms with the leader that the node is up to date (Raft's ReadIndex), unless it specifies
+//! `?consistency=local`.
 //!
-//! Invariants:
-//! - Nothing polls. A long poll registers with [`Wakeups`](crate::group::Wakeups), looks at the
-//!   machine, and sleeps until its ticket is granted or ends (guarantee B7).
-//! - A connection owns nothing: tickets, leads and locks belong to sessions and tokens, and a
-//!   dropped connection changes nothing.
-//! - A refusal says `not_executed` only where that is certain.
+//! - Long polls are event-driven: a request sleeps until its ticket is granted or ends.
+//! - Tickets, leader leases and locks belong to sessions and tokens, not to connections. A dropped
+//!   connection releases nothing.
+//! - An error includes `not_executed` only if the request is known to have had no effect.
 //!
-//! | file | resource |
+//! | resource | operations |
 //! |---|---|
 //! | `sessions` | open, renew, close |
-//! | `turns` | take a ticket, wait for it, end it |
-//! | `leads` | take a lead, end it |
+//! | `turns` | request a ticket, wait for its turn, release it |
+//! | `leads` | acquire and release a leader lease |
 //! | `locks` | acquire, renew, release |
-//! | `checkpoints` | read, write and delete by compare-and-set |
-//! | `call` | one request, taken apart and checked |
-//! | `openapi.json` | the whole of it, described |
+//! | `checkpoints` | read; write and delete with compare-and-set |
+//!
+//! [`OPENAPI`] describes every route.
 
 pub(crate) mod api;
 pub(crate) mod call;
@@ -53,12 +49,13 @@ pub use api::Options;
 /// The OpenAPI 3.1 document.
 pub const OPENAPI: &str = include_str!("openapi.json");
 
-/// The API over a group, under `/v1`. Carries no authentication: the cluster listener adds it.
+/// Returns the router for the API under `/v1`. It does not authenticate requests: the cluster
+/// listener adds that.
 pub fn router<S: Clone + Send + Sync + 'static>(group: Arc<dyn Group>) -> Router<S> {
     router_with(group, Options::default())
 }
 
-/// [`router`], with bounds of one's own.
+/// Returns the same router as [`router`], with custom timeouts.
 pub fn router_with<S: Clone + Send + Sync + 'static>(
     group: Arc<dyn Group>,
     options: Options,

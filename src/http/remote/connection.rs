@@ -103,7 +103,7 @@ pub(super) fn serve(
         }
         let chunk = connection.next_chunk().await;
         if let Err(error) = &chunk {
-            tracing::warn!(%error, "the connection of a bot is ended");
+            tracing::warn!(%error, "closing the connection to a remote bot");
             connection.done = true;
         }
         Some((chunk, connection))
@@ -174,7 +174,8 @@ impl Connection {
         let bytes = self.output.len() - begin;
         if bytes > wire::SERVER_FRAME_BYTES_MAX {
             self.output.truncate(begin);
-            let why = format!("the answer has {bytes} bytes, too many for one: ask for less");
+            let why =
+                format!("the response of {bytes} bytes is too large; request less data at once");
             let refused = ServerMessage::Barrier(Err(Unavailable::NotServing { why }));
             wire::write_message(id, &refused, &mut self.output);
         }
@@ -333,7 +334,7 @@ fn execute(
 ) -> Answering {
     async move {
         if is_internal(&command) {
-            let why = "only the nodes themselves may ask for this".to_owned();
+            let why = "only cluster nodes may submit this command".to_owned();
             let why = ExecuteError::NotExecuted(Unavailable::NotServing { why });
             return (id, Some(ServerMessage::Executed(Err(why))));
         }

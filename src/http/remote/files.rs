@@ -18,7 +18,7 @@ use crate::types::Prefix;
 const NAMES_BYTES_MAX: usize = 64 << 20;
 
 fn parsed(id: &str) -> Result<BlobId, ApiError> {
-    let expected = "the SHA-256 of a file, in 64 hexadecimal digits";
+    let expected = "a file's SHA-256 digest (64 hexadecimal digits)";
     id.parse().map_err(|_| ApiError::Path { what: "name", expected })
 }
 
@@ -28,7 +28,7 @@ fn failed(why: impl ToString) -> ApiError {
 
 impl Served {
     fn blobs(&self) -> Result<&dyn Blobs, ApiError> {
-        self.group.blobs().ok_or_else(|| failed("it keeps no files"))
+        self.group.blobs().ok_or_else(|| failed("this cluster does not store files"))
     }
 }
 

@@ -70,8 +70,8 @@ async fn connect(State(served): State<Served>, request: Request) -> Result<Respo
 fn other_version(theirs: &str) -> Response {
     let theirs: String = theirs.chars().take(16).collect();
     let message = format!(
-        "this node speaks version {} of the connection and the bot {theirs}: give both the same \
-         version of Botmesh, the nodes first",
+        "this node uses version {} of the remote protocol, but the bot uses version {theirs}; run \
+         the same Botmesh version on both, and upgrade the nodes first",
         wire::VERSION
     );
     let body = json!({ "error": "other_version", "message": message });

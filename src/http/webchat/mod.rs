@@ -1,18 +1,17 @@
-//! The chat page and the stream of replies it lives on (guarantee D4).
+//! The chat page and its stream of replies.
 //!
-//! Problem: the node a page is connected to dies, and the page must go on at another without
-//! missing a reply or showing one twice. Idea: a chat's replies are numbered in the replicated
-//! outbox, so a number means the same on every node. The stream carries it as the event's id; the
-//! page asks any node for what comes after the last one it showed, and passes over what it has.
+//! If the node that a page is connected to fails, the page continues on another node without
+//! missing or repeating a reply. Each chat's replies are numbered in the replicated outbox, so a
+//! number identifies the same reply on every node. The stream sends that number as the event id.
+//! After reconnecting, the page requests the replies after the last one it showed.
 //!
-//! Invariants:
-//! - Replies are pushed: the stream sleeps in [`Store::outbox_beyond`] until this node applied more.
-//! - Open streams are bounded; a further page is refused and goes to the next node. A stream holds one
-//!   reply at a time, however slowly it is read.
-//! - The page tells other nodes by `GET webchat/nodes`; their origins, and no others, may use the
-//!   stream and the webhook from a page of this one (CORS).
-//! - The page is one file, loads nothing else but pictures and recordings that the bot shows, and writes
-//!   text only as text.
+//! - Replies are pushed: the stream waits in [`Store::outbox_beyond`] until this node applies more.
+//! - The number of open streams is limited, and a rejected page tries the next node. A stream
+//!   buffers one reply at a time, however slowly the client reads.
+//! - The page discovers other nodes with `GET webchat/nodes`. CORS allows only their origins to use
+//!   this node's stream and webhook.
+//! - The page is a single file. It loads nothing else except media that the bot sends, and never
+//!   interprets message text as HTML.
 
 pub(crate) mod origins;
 
@@ -52,14 +51,14 @@ const PING_EVERY: Duration = Duration::from_secs(4);
 /// Browsers do not hand on an event without data.
 const SOMETHING: &str = "-";
 
-/// What the page is served with.
+/// Options for serving the chat page.
 #[derive(Clone)]
 pub struct Options {
-    /// The provider whose chats the page shows: it posts to `/webhooks/{channel}`.
+    /// The id of the provider whose chats the page shows. The page posts to `/webhooks/{channel}`.
     pub channel: String,
-    /// Where the page finds the nodes, this one included: the public addresses.
+    /// The public addresses of all nodes, including this one, for failover.
     pub nodes: Vec<Origin>,
-    /// Ends open streams, so that pages go elsewhere at once when this node stops.
+    /// Cancel this token at shutdown to close open streams, so that pages switch nodes immediately.
     pub stop: CancellationToken,
 }
 
@@ -90,8 +89,8 @@ struct Chat {
     pages: Gate,
 }
 
-/// `/`, `/chat`, `/webchat/events` and `/webchat/nodes`. Open pages take at most half of the
-/// descriptors that the process may have open by now.
+/// Returns the router for `/`, `/chat`, `/webchat/events` and `/webchat/nodes`. Open pages may use
+/// at most half of the process's current file descriptor limit.
 pub fn router<S: Clone + Send + Sync + 'static>(
     store: Arc<dyn Store>,
     options: Options,
@@ -103,7 +102,7 @@ fn usual_pages() -> Gate {
     Gate::new((descriptors::limit() / 2).max(1))
 }
 
-/// As [`router`], with as many open pages as the gate has places.
+/// Returns the same router as [`router`], with the number of open pages limited by `pages`.
 pub fn router_within<S: Clone + Send + Sync + 'static>(
     store: Arc<dyn Store>,
     options: Options,
@@ -134,7 +133,7 @@ fn routes<S: Clone + Send + Sync + 'static>(chat: Chat) -> Router<S> {
         .with_state(chat)
 }
 
-/// Lets pages of the other nodes use this one.
+/// Returns a CORS layer that lets chat pages served by `nodes` use this node.
 pub fn cors(nodes: Vec<Origin>) -> CorsLayer {
     let allowed = AllowOrigin::predicate(move |origin, _| {
         let origin = origin.to_str().ok().and_then(|text| text.parse::<Origin>().ok());

@@ -4,15 +4,15 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// Why an address is none a browser could use.
+/// An error returned when a public address is not a valid browser origin.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a public address; write host:port or http(s)://host[:port]")]
+#[error("invalid public address {text:?}: use host:port or http(s)://host[:port]")]
 pub struct OriginError {
-    /// What was given.
+    /// The invalid address.
     pub text: String,
 }
 
-/// A node's public address as a browser sees it: scheme, host, port.
+/// A node's public address as a browser origin: scheme, host and port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Origin {
     scheme: &'static str,
@@ -35,7 +35,7 @@ impl Origin {
         self.host.trim_start_matches('[').trim_end_matches(']').parse().ok()
     }
 
-    /// Whether a page of `origin` is a page of this node, under whatever spelling of its host.
+    /// Returns `true` if `origin` refers to this node, allowing for equivalent host names.
     pub fn is_same_node(&self, origin: &Self) -> bool {
         self.scheme == origin.scheme
             && self.port == origin.port
@@ -44,7 +44,7 @@ impl Origin {
                 || (self.is_loopback() && origin.is_loopback()))
     }
 
-    /// The URLs a page may find this node under.
+    /// Returns the equivalent URLs under which a page can reach this node.
     pub fn spellings(&self) -> Vec<String> {
         if self.is_unspecified() {
             return vec![format!("{}://*:{}", self.scheme, self.port)];

@@ -199,7 +199,7 @@ mod tests {
         let one_gone =
             status(&[(1, "leader", true), (2, "follower", true), (3, "follower", false)]);
         let why = one_gone.goes_on_without(2).unwrap_err();
-        assert!(why.contains("2 of 3") && why.contains("1 would be: n1"), "{why}");
+        assert!(why.contains("2 of 3") && why.contains("1 would remain: n1"), "{why}");
         assert!(one_gone.goes_on_without(3).is_ok(), "it is gone already");
         assert!(status(&[(1, "leader", true)]).goes_on_without(1).is_err());
         let learner = status(&[(1, "leader", true), (2, "learner", true)]);
