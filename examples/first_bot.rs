@@ -1,12 +1,12 @@
-//! Books a table in three questions: the bot of `docs/guide/first-bot.md`, with its tests.
+//! Books a table with three questions. This is the bot from `docs/guide/getting-started.md`, with its tests.
 //!
-//! `cargo run -p examples --example first_bot -- up`, then say `book` in the page it prints.
+//! Run `cargo run -p examples --example first_bot -- up`, open one of the printed URLs and type `book`.
 
 use botmesh::bot::{BotBuilder, Convo, Flow, FlowId, Next, Result, Route};
 use botmesh::steps;
 use serde::{Deserialize, Serialize};
 
-/// What the conversation keeps between its questions. It is stored, so it is plain data.
+/// The conversation's state. It is saved between questions, so it must be serializable.
 #[derive(Default, Serialize, Deserialize)]
 struct Booking {
     name: String,
@@ -20,7 +20,7 @@ const BOOKING: FlowId<Booking> = FlowId::new("booking");
 async fn booking(at: At, c: &mut Convo<Booking>) -> Result<Next<At>> {
     match at {
         At::Name => {
-            c.state.name = c.ask("What name?").await?;
+            c.state.name = c.ask("What is your name?").await?;
             c.next()
         }
         At::Guests => {
@@ -30,7 +30,7 @@ async fn booking(at: At, c: &mut Convo<Booking>) -> Result<Next<At>> {
         At::Confirm => {
             let Booking { name, guests } = &c.state;
             let yes = c.ask(format!("A table for {guests}, {name}?")).confirm().await?;
-            c.say(if yes { "Booked." } else { "Forgotten." }).await?;
+            c.say(if yes { "Booked." } else { "Cancelled." }).await?;
             c.end()
         }
     }
@@ -40,7 +40,7 @@ fn bot(builder: BotBuilder) -> BotBuilder {
     builder
         .flow(Flow::new(BOOKING, booking).persistent().cancel_on("cancel", "Cancelled."))
         .on("book", async |ctx| Ok(ctx.enter(BOOKING, Booking::default()).await?))
-        .on(Route::Any, async |ctx| Ok(ctx.reply("Say `book`.").await?))
+        .on(Route::Any, async |ctx| Ok(ctx.reply("Type `book` to start.").await?))
 }
 
 fn main() -> std::process::ExitCode {
@@ -61,7 +61,7 @@ mod tests {
         bot.start().await.unwrap();
 
         let ann = chat.user("ann");
-        ann.says("book").await.hears("What name?").await;
+        ann.says("book").await.hears("What is your name?").await;
         ann.says("Ann").await.hears("How many guests?").await;
         ann.says("some").await.hears("A number, please.").await;
         ann.says("4").await.hears("A table for 4, Ann?").await;
@@ -69,9 +69,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn another_replica_goes_on_at_the_same_question() {
+    async fn another_replica_resumes_at_the_same_question() {
         let clock = ManualClock::new();
-        let hub = MemoryHub::with_clock(clock.clone()); // the group, in memory
+        let hub = MemoryHub::with_clock(clock.clone()); // an in-memory cluster
         let (chat_a, a) = (ScriptedProvider::new("chat"), MemoryCoordinator::new(&hub, "a"));
         let (chat_b, b) = (chat_a.replica(), MemoryCoordinator::new(&hub, "b"));
         for (chat, coordinator) in [(&chat_a, &a), (&chat_b, &b)] {
@@ -82,9 +82,9 @@ mod tests {
             bot.build().await.unwrap().start().await.unwrap();
         }
 
-        chat_a.user("ann").says("book").await.hears("What name?").await;
+        chat_a.user("ann").says("book").await.hears("What is your name?").await;
         a.crash();
-        clock.advance(Duration::from_secs(16)); // its lease of 15 s ends
+        clock.advance(Duration::from_secs(16)); // its 15 s lease expires
         chat_b.user("ann").says("Ann").await.hears("How many guests?").await;
     }
 }

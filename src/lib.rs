@@ -74,18 +74,32 @@ pub use content::Content;
 mod manual {
     #[doc = include_str!("../README.md")]
     mod readme {}
+    #[doc = include_str!("../docs/guide/attachments.md")]
+    mod attachments {}
     #[doc = include_str!("../docs/guide/conversations.md")]
     mod conversations {}
-    #[doc = include_str!("../docs/guide/messages.md")]
-    mod messages {}
-    #[doc = include_str!("../docs/guide/people.md")]
-    mod people {}
-    #[doc = include_str!("../docs/guide/providers.md")]
-    mod providers {}
-    #[doc = include_str!("../docs/guide/remote.md")]
-    mod remote {}
-    #[doc = include_str!("../docs/guide/testing.md")]
-    mod testing {}
+    #[doc = include_str!("../docs/guide/embedding.md")]
+    mod embedding {}
     #[doc = include_str!("../docs/guide/errors.md")]
     mod errors {}
+    #[doc = include_str!("../docs/guide/handlers.md")]
+    mod handlers {}
+    #[doc = include_str!("../docs/guide/handoff.md")]
+    mod handoff {}
+    #[doc = include_str!("../docs/guide/messages.md")]
+    mod messages {}
+    #[doc = include_str!("../docs/guide/platforms.md")]
+    mod platforms {}
+    #[doc = include_str!("../docs/guide/rate-limits.md")]
+    mod rate_limits {}
+    #[doc = include_str!("../docs/guide/remote.md")]
+    mod remote {}
+    #[doc = include_str!("../docs/guide/scheduling.md")]
+    mod scheduling {}
+    #[doc = include_str!("../docs/guide/state.md")]
+    mod state {}
+    #[doc = include_str!("../docs/guide/testing.md")]
+    mod testing {}
+    #[doc = include_str!("../docs/guide/writing-a-provider.md")]
+    mod writing_a_provider {}
 }

@@ -354,16 +354,13 @@ fn the_restaurant_answers_on_telegram_and_whatsapp() {
 }
 
 #[test]
-fn the_guide_shows_the_first_bots_as_they_are() {
-    let guide = include_str!("../docs/guide/first-bot.md");
-    let code = concat!(
-        include_str!("../examples/first_bot.rs"),
-        include_str!("../examples/restaurant.rs")
-    );
+fn the_getting_started_guide_matches_its_example() {
+    let guide = include_str!("../docs/guide/getting-started.md");
+    let code = include_str!("../examples/first_bot.rs");
     let blocks: Vec<&str> =
         guide.split("```rust\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
     assert!(blocks.len() >= 3, "the page was not read");
     for block in blocks {
-        assert!(code.contains(block), "neither example holds this:\n{block}");
+        assert!(code.contains(block), "examples/first_bot.rs does not contain this block:\n{block}");
     }
 }

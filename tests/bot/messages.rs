@@ -25,7 +25,7 @@ fn nothing(bot: BotBuilder) -> BotBuilder {
     bot.on(Route::Any, async |_| Ok(()))
 }
 
-/// The table of `docs/guide/messages.md` against what the providers say of their platforms.
+/// Compares the guide's tables of supported content and upload limits with what the providers declare.
 #[test]
 fn o2_the_manual_says_what_each_platform_does_with_each_kind() {
     let meta = |make: fn(String, Secret, Secret) -> Meta| make("m".into(), secret(), secret());
@@ -44,14 +44,15 @@ fn o2_the_manual_says_what_each_platform_does_with_each_kind() {
         let way = |platform: &Platform| match platform.support(kind) {
             Some(Support::Native) => "yes",
             Some(Support::AsButtons) => "as buttons",
-            Some(Support::LeftOut) => "left out",
-            None => "its text",
+            Some(Support::LeftOut) => "omitted",
+            None => "caption",
             _ => "as text",
         };
         let cells: Vec<&str> = platforms.iter().map(way).collect();
         let row = format!("| {kind} | {} |", cells.join(" | "));
         assert!(page.contains(&row), "docs/guide/messages.md lacks this row:\n{row}");
     }
+    let page = include_str!("../../docs/guide/attachments.md");
     for kind in &Kind::ALL[2..8] {
         let most = |platform: &Platform| match platform.file_max(*kind) {
             Some(bytes) if bytes < 1 << 20 => "0.5".to_owned(),
@@ -60,7 +61,7 @@ fn o2_the_manual_says_what_each_platform_does_with_each_kind() {
         };
         let cells: Vec<String> = platforms.iter().map(most).collect();
         let row = format!("| {kind} | {} |", cells.join(" | "));
-        assert!(page.contains(&row), "docs/guide/messages.md lacks this row:\n{row}");
+        assert!(page.contains(&row), "docs/guide/attachments.md lacks this row:\n{row}");
     }
 }
 
