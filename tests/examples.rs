@@ -361,6 +361,9 @@ fn the_getting_started_guide_matches_its_example() {
         guide.split("```rust\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
     assert!(blocks.len() >= 3, "the page was not read");
     for block in blocks {
-        assert!(code.contains(block), "examples/first_bot.rs does not contain this block:\n{block}");
+        assert!(
+            code.contains(block),
+            "examples/first_bot.rs does not contain this block:\n{block}"
+        );
     }
 }
