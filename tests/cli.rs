@@ -383,7 +383,7 @@ async fn a7_sigterm_ends_a_node_with_code_0_and_others_carry_on_before_its_lease
     wait_until("n1 to end", || (!up.data(1, "pid").exists()).then_some(()));
     let line = wait_until("the line about n1's end", || {
         up.printed.extend(up.lines.try_iter());
-        up.printed.iter().find(|line| line.starts_with("n1 ended")).cloned()
+        up.printed.iter().find(|line| line.starts_with("n1 exited")).cloned()
     });
     assert!(line.contains("exit status: 0"), "{line}");
 }

@@ -168,7 +168,10 @@ async fn k5_the_secret_changes_while_the_group_works() {
     users.go_on().await;
     fs::write(&file, format!("{new_secret}\n{old_secret}\n")).unwrap();
     let read_again = |cluster: &Cluster, times: usize| {
-        cluster.nodes.iter().all(|node| node.printed().matches("read again").count() >= times)
+        cluster
+            .nodes
+            .iter()
+            .all(|node| node.printed().matches("reloaded the cluster secret").count() >= times)
     };
     wait_until("all use the new secret", async || read_again(&cluster, 2)).await;
     users.go_on().await;

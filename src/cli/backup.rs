@@ -9,7 +9,7 @@ use serde_json::json;
 use super::client::{AGAIN, Client, ELECTION, pretty};
 use super::failure::Failure;
 use super::node_args::CallArgs;
-use super::output::with_progress;
+use super::output::{program, quoted, with_progress};
 use super::{encryption, secret};
 use crate::config::{HostPort, Layers, Settings};
 use crate::raft;
@@ -19,7 +19,7 @@ use crate::tls::Tls;
 /// `backup`.
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
-    /// Where to write it; it is there only once it is whole
+    /// File to write; it appears only after the backup is complete and verified
     #[arg(value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -29,7 +29,7 @@ pub(crate) struct BackupArgs {
 /// `restore`.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// What `backup` wrote
+    /// Backup file written by `backup`
     #[arg(value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -39,7 +39,7 @@ pub(crate) struct RestoreArgs {
 /// `recover`.
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
     /// File with the cluster secret; DIR/secret by default
@@ -52,16 +52,16 @@ pub(crate) struct RecoverArgs {
 /// The node that is to be the first of a new group.
 #[derive(Debug, Args)]
 pub(crate) struct FirstArgs {
-    /// Its data directory
+    /// Data directory of the node
     #[arg(long, value_name = "DIR")]
     dir: Option<String>,
-    /// What people call it
+    /// Name of the node [default: n1]
     #[arg(long)]
     name: Option<String>,
-    /// How peers will reach its cluster listener
+    /// Address at which other nodes will reach this node's cluster listener
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// Print JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
@@ -96,8 +96,10 @@ pub(crate) async fn backup(settings: &Settings, args: &BackupArgs) -> Result<Str
     let client = Client::new(settings)?;
     let draft = draft_of(&args.file);
     let progress = || match draft.metadata() {
-        Ok(file) => format!("{} MiB are here, and are checked when all are", file.len() >> 20),
-        Err(_) => "the node writes it".to_owned(),
+        Ok(file) => {
+            format!("downloading and verifying the backup, {} MiB so far", file.len() >> 20)
+        }
+        Err(_) => "the node is writing the backup".to_owned(),
     };
     let fetched = with_progress(progress, fetch(&client, &draft, &args.file)).await;
     if fetched.is_err() {
@@ -108,7 +110,10 @@ pub(crate) async fn backup(settings: &Settings, args: &BackupArgs) -> Result<Str
     let shown = args.file.display();
     Ok(match args.call.json {
         true => pretty(&json!({ "file": args.file, "bytes": bytes, "last": last })),
-        false => format!("{shown}: {bytes} bytes, up to entry {last}. Keep the secret with it"),
+        false => format!(
+            "{shown}: {bytes} bytes, up to log entry {last}. The backup does not contain the \
+             cluster secret; store that separately"
+        ),
     })
 }
 
@@ -149,9 +154,12 @@ fn next(
         );
     }
     format!(
-        "{} is the first member of the new group {cluster_id}, up to entry {last}. Start it with `botmesh run \
-         --name {name} --dir {0}` and its usual flags; the others join it with empty directories",
-        dir.display()
+        "{} now holds the first node of the new cluster {cluster_id}, with data up to log entry \
+         {last}. Start it with `{} run --name {name} --dir {}` and its usual flags, then let the \
+         other nodes join it with empty data directories",
+        dir.display(),
+        program(),
+        quoted(&dir.to_string_lossy())
     )
 }
 
@@ -160,7 +168,7 @@ pub(crate) async fn restore(settings: &Settings, args: &RestoreArgs) -> Result<S
     let (name, address) = first(settings);
     let restoring = raft::restore(&args.file, &settings.dir, (&name, &address));
     let restored =
-        with_progress(|| "the backup is checked and unpacked".to_owned(), restoring).await;
+        with_progress(|| "verifying and unpacking the backup".to_owned(), restoring).await;
     Ok(next(&settings.dir, &name, &restored.map_err(refused)?, args.node.json))
 }
 
@@ -174,24 +182,24 @@ async fn ask_others(
     let mut others = Vec::new();
     for KnownPeer { name, address, .. } in peers {
         let Ok(dialled) = HostPort::parse(address) else {
-            others.push(format!("{name} cannot be asked at {address}"));
+            others.push(format!("{name} has the invalid address {address} and was not checked"));
             continue;
         };
         match Client::with(dialled, secret.clone(), tls.clone()).status().await {
             Ok((status, _)) if status.leader.is_some() => {
                 return Err(Failure::Refused(format!(
-                    "the group lives: {name} at {address} has a leader. Start this node again, it \
-                     goes on there"
+                    "the cluster is still running: {name} at {address} has a leader. Restart this \
+                     node normally instead, and it will catch up"
                 )));
             }
             Ok((status, _)) => {
-                others.push(format!("{} has entries up to {}", status.name, status.committed));
+                others.push(format!("{} has log entries up to {}", status.name, status.committed));
             }
             Err(Failure::NoAnswer(_)) => {}
             Err(why) => {
                 return Err(Failure::Refused(format!(
-                    "the group may live: somebody is there where {name} was, and does not say how \
-                     it stands: {why}"
+                    "the cluster may still be running: a server responds at the address of {name}, \
+                     but its status is unavailable: {why}"
                 )));
             }
         }
@@ -215,20 +223,23 @@ pub(crate) async fn recover(settings: &Settings, args: &RecoverArgs) -> Result<S
         tokio::time::sleep(AGAIN).await;
     };
     let others =
-        if others.is_empty() { "no other member answers".to_owned() } else { others.join(", ") };
+        if others.is_empty() { "no other node responds".to_owned() } else { others.join(", ") };
     let warning = format!(
-        "This makes a new group of {} alone. What was acknowledged and is not in it is lost, and its old group must \
-         never run again: {others}. Take the directory with the most entries.",
+        "This creates a new cluster from {} alone. Acknowledged writes that are missing from this \
+         directory will be lost, and the old cluster must never run again. Recover from the node \
+         with the most log entries ({others}).",
         settings.dir.display()
     );
     if !args.yes && !agreed(&warning) {
-        return Err(Failure::Refused(format!("{warning} Nothing was changed; say --yes to go on")));
+        return Err(Failure::Refused(format!(
+            "{warning} Nothing was changed; pass --yes to continue"
+        )));
     }
     let (name, address) = first(settings);
     let held = secret.accepted().join("\n");
     let recovering = raft::recover(&settings.dir, (&name, &address));
     let recovered =
-        with_progress(|| "the log is read".to_owned(), recovering).await.map_err(refused)?;
+        with_progress(|| "reading the log".to_owned(), recovering).await.map_err(refused)?;
     // Where the secret lay in the directory, it is in the one that was set aside.
     let path = secret::path(settings);
     if !path.exists() {
@@ -244,7 +255,7 @@ fn agreed(warning: &str) -> bool {
         return false;
     }
     let mut out = std::io::stderr();
-    let asked = write!(out, "{warning}\nGo on? (yes/no) ").and_then(|()| out.flush());
+    let asked = write!(out, "{warning}\nContinue? (yes/no) ").and_then(|()| out.flush());
     let mut answer = String::new();
     asked.is_ok() && stdin.lock().read_line(&mut answer).is_ok() && answer.trim() == "yes"
 }

@@ -62,7 +62,7 @@ impl Client {
     pub(crate) async fn status(&self) -> Result<(Status, Value), Failure> {
         let value = self.call(reqwest::Method::GET, "/cluster/status", None, ANSWER).await?;
         let status = Status::deserialize(&value).map_err(|error| {
-            Failure::Other(format!("{} answers with another status: {error}", self.address))
+            Failure::Other(format!("{} returned an invalid status: {error}", self.address))
         })?;
         Ok((status, value))
     }
@@ -87,7 +87,7 @@ impl Client {
             let text = text.map_err(|error| self.unreached(&error.into()))?;
             let value: Value = serde_json::from_str(&text).unwrap_or(Value::Null);
             let why = value["message"].as_str().unwrap_or(text.trim());
-            return Err(Failure::Refused(format!("{} answers {status}: {why}", self.address)));
+            return Err(Failure::Refused(format!("{} returned {status}: {why}", self.address)));
         }
         let mut file = LargeFile::create(to).await.map_err(fault)?;
         let (mut pieces, mut bytes) = (answer.bytes_stream(), 0);
@@ -109,7 +109,7 @@ impl Client {
         tokio::time::timeout(within, part).await.map_err(|_| {
             let (address, secs) = (&self.address, within.as_secs());
             Failure::NoAnswer(format!(
-                "{address} has said nothing for {secs} s; name another node with --cluster"
+                "{address} sent nothing for {secs} s; try another node with --cluster"
             ))
         })
     }
@@ -159,20 +159,20 @@ impl Client {
         }
         if status.is_success() || status.is_redirection() {
             return Err(Failure::Refused(format!(
-                "what answers at {} is no node ({}); give a cluster address with --cluster",
+                "the server at {} is not a node's cluster listener (status {}); check --cluster",
                 self.address,
                 status.as_u16()
             )));
         }
         let why = value["message"].as_str().map_or_else(|| text.trim().to_owned(), str::to_owned);
-        let line = format!("{} answers {}: {why}", self.address, status.as_u16());
+        let line = format!("{} returned {}: {why}", self.address, status.as_u16());
         Err(match status.as_u16() {
             403 if value["error"] == "tls_required" => Failure::Refused(format!(
-                "{line}; here `tls` is off: leave it out, or say --tls require"
+                "{line}; `tls` is off for this command: remove that setting or pass --tls require"
             )),
             401 | 403 => Failure::Refused(format!(
-                "{line}; give the group's secret with --secret-file, or the directory of `up` \
-                 with --dir"
+                "{line}; pass the cluster secret with --secret-file, or the directory that \
+                 contains it with --dir"
             )),
             503 if matches!(value["error"].as_str(), Some("no_quorum" | "not_leader")) => {
                 Failure::Leaderless(line)
@@ -185,12 +185,12 @@ impl Client {
     fn unreached(&self, error: &tls::Error) -> Failure {
         if let Some(refusal) = error.refusal() {
             return Failure::Refused(format!(
-                "{refusal}; the group's secret is what --secret-file names, or lies in the --dir of \
-                 `up`"
+                "{refusal}; pass the cluster secret with --secret-file, or the directory that \
+                 contains it with --dir"
             ));
         }
         Failure::NoAnswer(format!(
-            "no answer from {}: {}; is the node up? name another with --cluster",
+            "no response from {}: {}; check that the node is running, or try another with --cluster",
             self.address,
             error.cause()
         ))
@@ -209,7 +209,7 @@ pub(crate) async fn yield_leader(settings: &Settings, args: &CallArgs) -> Result
     if args.json {
         return Ok(pretty(&answer));
     }
-    Ok(format!("node {} handed on; node {} leads now", answer["from"], answer["to"]))
+    Ok(format!("node {} transferred leadership to node {}", answer["from"], answer["to"]))
 }
 
 /// `botmesh leave`.
@@ -218,7 +218,7 @@ pub(crate) async fn leave(settings: &Settings, args: &LeaveArgs) -> Result<Strin
     let (status, _) = client.status().await?;
     let id = match &args.node {
         None => status.node_id.ok_or_else(|| {
-            Failure::Refused(format!("{} belongs to no group yet; nothing to leave", status.name))
+            Failure::Refused(format!("{} has not joined a cluster yet", status.name))
         })?,
         Some(node) => find(&status, node)?,
     };
@@ -248,11 +248,13 @@ pub(crate) fn find(status: &Status, wanted: &str) -> Result<NodeId, Failure> {
             let mut names: Vec<&str> = status.nodes.iter().map(|node| node.name.as_str()).collect();
             names.sort_unstable();
             let names = names.join(", ");
-            Err(Failure::Usage(format!("no node {wanted:?} in the group; there are: {names}")))
+            Err(Failure::Usage(format!(
+                "the cluster has no node {wanted:?}; its nodes are {names}"
+            )))
         }
-        _ => {
-            Err(Failure::Usage(format!("several nodes match {wanted:?}: ids {found:?}; give one")))
-        }
+        _ => Err(Failure::Usage(format!(
+            "several nodes match {wanted:?}; use one of the ids {found:?}"
+        ))),
     }
 }
 
@@ -293,7 +295,7 @@ pub(crate) fn table(status: &Status) -> String {
         node.level.is_some_and(|level| status.nodes.iter().any(|other| other.level > Some(level)))
     });
     for node in old {
-        text += &format!("node {} runs an older version than others\n", node.id);
+        text += &format!("node {} runs an older version than other nodes\n", node.id);
     }
     text.push('\n');
     let sessions = status.sessions.iter().map(|session| {
@@ -311,7 +313,7 @@ pub(crate) fn table(status: &Status) -> String {
         let leads = status.leads.iter();
         let leads =
             leads.map(|lead| [lead.name.clone(), lead.holder.to_string(), lead.fence.to_string()]);
-        text += &columns(&["LEAD", "HOLDER", "FENCE"], leads);
+        text += &columns(&["LEAD", "HOLDER", "FENCING TOKEN"], leads);
     }
     text + &format!("\nturns: {} held, {} waiting\n", status.turns.held, status.turns.waiting)
 }

@@ -1,5 +1,5 @@
-//! The demo bot (guarantee N6): takes an order in four questions, shows its menu (`/menu`), echoes everything
-//! else.
+//! The demo bot: takes an order in four questions, shows a menu on `/menu`, and echoes every other
+//! message.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,10 +12,10 @@ use crate::provider::webhook::{ReplyUrlError, WebhookProvider};
 use crate::steps;
 use crate::store::Store;
 
-/// The id of the demo's webhook.
+/// The provider id of the demo webhook, which is served at `/webhooks/demo`.
 pub const WEBHOOK: &str = "demo";
 
-/// What is ordered. The quantity is kept as it was written: the summary repeats it verbatim.
+/// The state of the order flow. The quantity is stored as typed, because the summary repeats it.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Order {
     item: String,
@@ -27,7 +27,7 @@ steps! {
     enum At { Item = "item", Quantity = "quantity", Address = "address", Confirm = "confirm" }
 }
 
-/// The order flow.
+/// The id of the order flow.
 pub const ORDER: FlowId<Order> = FlowId::new("order");
 
 /// A question that an unfit answer repeats verbatim.
@@ -83,7 +83,7 @@ async fn menu(ctx: &mut Ctx) -> Result {
     Ok(ctx.reply(menu.caption("Our menu").buttons(["order"])).await?)
 }
 
-/// The demo's flow and handlers, for any provider.
+/// Adds the demo's flow and handlers to a bot. They work with any provider.
 pub fn flows(bot: BotBuilder) -> BotBuilder {
     bot.flow(Flow::new(ORDER, order).persistent().cancel_on("cancel", "Cancelled."))
         .on("order", begin)
@@ -91,19 +91,24 @@ pub fn flows(bot: BotBuilder) -> BotBuilder {
         .on(Route::Any, echo)
 }
 
-/// Why the demo bot was not made.
+/// The error returned by [`bot`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DemoError {
-    /// The reply URL is not usable.
+    /// The reply URL is invalid.
     #[error(transparent)]
     ReplyUrl(#[from] ReplyUrlError),
-    /// The bot cannot be built.
+    /// The bot's configuration is invalid.
     #[error(transparent)]
     Build(#[from] BuildError),
 }
 
-/// A bot of these flows on this store and coordination, with the webhook `demo` and the chat page.
+/// Builds a bot from `flows` with the given store and coordination, the `demo` webhook and the chat
+/// page.
+///
+/// # Errors
+///
+/// Fails if `reply_url` or the bot's configuration is invalid.
 pub async fn bot(
     store: impl Store,
     coordination: Coordination,

@@ -48,22 +48,28 @@ pub(crate) async fn doctor(settings: &Settings, args: &CallArgs) -> Result<Strin
     let client = Client::new(settings);
     let status = match &client {
         Ok(client) => client.status().await,
-        Err(_) => Err(Failure::NoAnswer("there is no secret here".to_owned())),
+        Err(_) => {
+            Err(Failure::NoAnswer("the cluster secret or certificates cannot be read".to_owned()))
+        }
     };
     match (client, status) {
         (Ok(client), Ok((status, _))) => {
             found.push(finding(
                 "node",
                 Verdict::Good,
-                format!("{} answers at {}", status.name, settings.cluster),
+                format!("{} responds at {}", status.name, settings.cluster),
             ));
             for node in status.nodes.iter().filter(|node| Some(node.id) != status.node_id) {
-                found.push(match node.reachable {
-                    true => finding("peer", Verdict::Good, format!("{} is reached at {}", node.name, node.address)),
-                    false => finding("peer", Verdict::Bad, format!(
-                        "{} is not reached at {}: start it, open the port, or correct its --advertise",
-                        node.name, node.address
-                    )),
+                let (name, address) = (&node.name, &node.address);
+                found.push(if node.reachable {
+                    finding("peer", Verdict::Good, format!("{name} is reachable at {address}"))
+                } else {
+                    let fix = "start it, open the port, or correct its --advertise address";
+                    finding(
+                        "peer",
+                        Verdict::Bad,
+                        format!("{name} is unreachable at {address}: {fix}"),
+                    )
                 });
                 found.extend(clock(&client, &node.name, &node.address).await);
             }
@@ -72,7 +78,7 @@ pub(crate) async fn doctor(settings: &Settings, args: &CallArgs) -> Result<Strin
             found.push(finding(
                 "node",
                 Verdict::Poor,
-                format!("no node runs here that can be asked ({why})"),
+                format!("cannot query a node on this machine ({why})"),
             ));
             found.push(port("cluster", &settings.cluster));
             found.push(port("public", &settings.public));
@@ -85,7 +91,7 @@ pub(crate) async fn doctor(settings: &Settings, args: &CallArgs) -> Result<Strin
         return Ok(shown);
     }
     say(shown.trim_end());
-    Err(Failure::Other(format!("{bad} of {} findings are bad", found.len())))
+    Err(Failure::Other(format!("{bad} of {} checks failed", found.len())))
 }
 
 fn as_text(found: &[Finding]) -> String {
@@ -139,17 +145,17 @@ fn disk(dir: &Path) -> Finding {
         Err(error) => finding(
             "disk",
             Verdict::Bad,
-            format!("{at} cannot be written: {error}; give another --dir"),
+            format!("cannot write to {at}: {error}; fix its permissions or use another --dir"),
         ),
         Ok(times) => {
             let (middle, worst) = (times[WRITES / 2], times[WRITES - 1]);
-            let said = format!("a synced write in {at} takes {middle:.1?}, at worst {worst:.1?}");
+            let said = format!("a synced write in {at} takes {middle:.1?} (slowest: {worst:.1?})");
             match middle < SYNC_SLOW {
                 true => finding("disk", Verdict::Good, said),
                 false => finding(
                     "disk",
                     Verdict::Poor,
-                    format!("{said}; each message waits for it, so put --dir on a faster disk"),
+                    format!("{said}; every message waits for this, so put --dir on a faster disk"),
                 ),
             }
         }
@@ -165,20 +171,20 @@ fn room(settings: &Settings) -> Finding {
     };
     let mib = |bytes: u64| format!("{} MiB", bytes >> 20);
     let low = settings.disk_low_water;
-    let said = format!("{} are free in {}", mib(free), at.display());
+    let said = format!("{} free in {}", mib(free), at.display());
     match free {
         free if free < low => finding(
             "space",
             Verdict::Bad,
             format!(
-                "{said}, and below {} a node takes nothing: make room, or lower --disk-low-water",
+                "{said}; a node rejects writes below {}, so free up space or lower --disk-low-water",
                 mib(low)
             ),
         ),
         free if free < low.saturating_mul(4) => finding(
             "space",
             Verdict::Poor,
-            format!("{said}; below {} a node takes nothing", mib(low)),
+            format!("{said}; a node rejects writes below {}", mib(low)),
         ),
         _ => finding("space", Verdict::Good, said),
     }
@@ -186,13 +192,13 @@ fn room(settings: &Settings) -> Finding {
 
 fn files() -> Finding {
     let limit = descriptors::limit();
-    let said = format!("{limit} files and connections may be open");
+    let said = format!("the limit on open files and connections is {limit}");
     match limit >= DESCRIPTORS {
         true => finding("limits", Verdict::Good, said),
         false => finding(
             "limits",
             Verdict::Poor,
-            format!("{said}; raise it (ulimit -n, LimitNOFILE=) to 65536"),
+            format!("{said}; raise it to 65536 with `ulimit -n` or systemd's LimitNOFILE="),
         ),
     }
 }
@@ -203,7 +209,7 @@ fn port(name: &'static str, address: &HostPort) -> Finding {
         Err(error) => finding(
             "port",
             Verdict::Bad,
-            format!("{name} listener {address}: {error}; give another --{name}"),
+            format!("{name} listener {address}: {error}; choose another address with --{name}"),
         ),
     }
 }
@@ -214,13 +220,13 @@ async fn clock(client: &Client, name: &str, address: &str) -> Option<Finding> {
     let here = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
     let off = here.abs_diff(there);
     // It is told in whole seconds.
-    let said = format!("{name}'s is {} s off this one", off.as_secs());
+    let said = format!("the clock of {name} differs from this one by {} s", off.as_secs());
     Some(match off <= CLOCK_OFF {
         true => finding("clock", Verdict::Good, said),
         false => finding(
             "clock",
             Verdict::Poor,
-            format!("{said}; jobs and reminders go by it, so run chrony or systemd-timesyncd"),
+            format!("{said}; jobs and reminders depend on it, so run chrony or systemd-timesyncd"),
         ),
     })
 }

@@ -77,11 +77,11 @@ pub(crate) async fn follow(settings: Settings, mut held: Held, secret: Secret, t
                 // First what is accepted, then what is shown.
                 secret.renew(&new_secret);
                 tls.renew(&new_tls);
-                tracing::info!(accepted, "the cluster secret and the certificates were read again");
+                tracing::info!(accepted, "reloaded the cluster secret and certificates");
             }
             Err(error) => {
                 tracing::error!(
-                    "the node goes on with the secret and certificates it had: {error}"
+                    "cannot reload the cluster secret and certificates; still using the previous ones: {error}"
                 );
             }
         }
@@ -91,7 +91,7 @@ pub(crate) async fn follow(settings: Settings, mut held: Held, secret: Secret, t
 /// `certificates`.
 #[derive(Debug, Args)]
 pub(crate) struct CertificatesArgs {
-    /// Where to write ca.pem, cert.pem and key.pem
+    /// Directory in which to write ca.pem, cert.pem and key.pem
     #[arg(value_name = "TO")]
     to: PathBuf,
     #[command(flatten)]
@@ -105,7 +105,7 @@ pub(crate) fn certificates(
 ) -> Result<String, Failure> {
     if settings.tls_files.is_some() {
         return Err(Failure::Usage(
-            "this group's certificates are of your own authority (tls_ca): let that make one more"
+            "this cluster uses your own CA (tls_ca); issue the client certificate with that CA"
                 .to_owned(),
         ));
     }
@@ -118,7 +118,7 @@ pub(crate) fn certificates(
     })?;
     let to = args.to.display();
     Ok(format!(
-        "ca.pem, cert.pem and key.pem are in {to}\n\
+        "wrote ca.pem, cert.pem and key.pem to {to}\n\
          curl --cacert {to}/ca.pem --cert {to}/cert.pem --key {to}/key.pem https://{}/readyz",
         settings.cluster.dialled_here()
     ))

@@ -4,18 +4,18 @@ use std::process::ExitCode;
 
 use crate::config;
 
-/// The exit codes and what they mean; printed by `--help`, listed in `docs/operate/configuration.md`.
+/// The exit codes and their meanings, for `--help` and `docs/reference/cli.md`.
 pub(crate) const EXIT_CODES: &[(u8, &str)] = &[
-    (0, "done; for run and up: stopped as asked; for supervise: the command's own code"),
-    (1, "failed; the line on stderr says at what"),
-    (2, "the command line, a variable or the configuration file is wrong"),
-    (3, "a port is taken"),
-    (4, "the data directory is in use, damaged, not writable, or a copy of one that is in use"),
-    (5, "no answer: the node cannot be reached, or the group has no quorum"),
-    (6, "refused: wrong secret, wrong group, or the change is not allowed"),
-    (7, "the group or the data directory needs a newer version of this program"),
-    (8, "bench: this machine forbids what the measurement needs; the line on stderr names it"),
-    (130, "a second Ctrl-C: everything was killed at once"),
+    (0, "Success, or a clean shutdown. `supervise` exits with the code of its command."),
+    (1, "The command failed. The reason is on stderr."),
+    (2, "Invalid command line, environment variable or configuration."),
+    (3, "A port is already in use."),
+    (4, "The data directory is in use, corrupted, not writable, or a copy of one in use."),
+    (5, "No response: the node is unreachable, or the cluster has no quorum."),
+    (6, "Rejected: wrong secret, wrong cluster, or the change is not allowed."),
+    (7, "The cluster or the data directory requires a newer version of this program."),
+    (8, "`bench` needs a feature that this machine does not allow. It is named on stderr."),
+    (130, "Killed immediately by a second Ctrl-C."),
 ];
 
 /// Why a verb failed.
@@ -49,7 +49,7 @@ pub(crate) enum Failure {
     #[error("{0}")]
     Forbidden(String),
     /// The supervised command did not end well; its code, or 128 and the signal's number.
-    #[error("the command ended ({how})")]
+    #[error("the command exited ({how})")]
     Child {
         /// The code to pass on.
         code: u8,
@@ -57,7 +57,7 @@ pub(crate) enum Failure {
         how: String,
     },
     /// Stopped the hard way.
-    #[error("stopped at once; nodes were killed, what they had acknowledged is on disk")]
+    #[error("the nodes were killed; everything they had acknowledged is on disk")]
     Killed,
     /// Anything else.
     #[error("{0}")]

@@ -40,16 +40,16 @@ impl Probe for Health {
     fn ready(&self) -> Result<(), String> {
         let node = self.node.readiness();
         if !node.quorum {
-            return Err("no leader with a majority is heard".to_owned());
+            return Err("no contact with a leader that has a quorum".to_owned());
         }
         if !node.caught_up {
-            return Err("it catches up with the group".to_owned());
+            return Err("the node is catching up with the cluster".to_owned());
         }
         if !self.bot_ready.load(Ordering::Acquire) {
             return Err("the bot has no session yet".to_owned());
         }
         if self.bot.get().is_some_and(|bot| bot.draining().is_some()) {
-            return Err("it is drained, to be stopped".to_owned());
+            return Err("the node is drained for shutdown".to_owned());
         }
         Ok(())
     }
@@ -60,27 +60,32 @@ impl Probe for Health {
 
     fn measure(&self, text: &mut Text) {
         let status = self.node.status();
-        text.gauge("botmesh_raft_term", "The Raft term", status.term);
-        text.gauge("botmesh_raft_applied", "The last applied log index", status.applied);
-        text.gauge("botmesh_raft_committed", "The last committed log index", status.committed);
+        text.gauge("botmesh_raft_term", "Current Raft term", status.term);
+        text.gauge("botmesh_raft_applied", "Index of the last applied log entry", status.applied);
+        text.gauge(
+            "botmesh_raft_committed",
+            "Index of the last committed log entry",
+            status.committed,
+        );
         let leads = u64::from(status.role == Role::Leader);
-        text.gauge("botmesh_raft_leader", "1 where this node leads", leads);
-        text.gauge("botmesh_members", "Members of the group", status.nodes.len() as u64);
+        text.gauge("botmesh_raft_leader", "1 if this node is the Raft leader, otherwise 0", leads);
+        text.gauge("botmesh_members", "Number of nodes in the cluster", status.nodes.len() as u64);
         let reachable = status.nodes.iter().filter(|node| node.reachable).count();
-        text.gauge("botmesh_members_reachable", "Members heard lately", reachable as u64);
+        text.gauge("botmesh_members_reachable", "Nodes that responded recently", reachable as u64);
         let help =
-            "Voters that may still fail before the group loses its majority; 0 without a leader";
+            "Voters that can fail before the cluster loses its quorum; 0 if there is no leader";
         text.gauge("botmesh_failure_tolerance", help, status.failure_tolerance.unwrap_or(0));
         let waiting = self.node.commands_waiting() as u64;
-        text.gauge("botmesh_commands_waiting", "Commands waiting for a batch", waiting);
+        text.gauge("botmesh_commands_waiting", "Commands waiting to be batched", waiting);
         let (scrubs, faults) = self.node.scrubbed();
-        text.counter("botmesh_scrubs_total", "Readings of all state on disk", scrubs);
-        let help = "Readings that found something else than was written; it was written anew";
+        text.counter("botmesh_scrubs_total", "Integrity checks of the state on disk", scrubs);
+        let help = "Integrity checks that found corrupted state, which was then rewritten";
         text.counter("botmesh_scrub_faults_total", help, faults);
         self.doors.measure(text);
         if let Some(bot) = self.bot.get() {
             metrics::write_bot(text, bot);
         }
-        text.gauge("botmesh_ready", "1 where /readyz says 200", u64::from(self.ready().is_ok()));
+        let ready = u64::from(self.ready().is_ok());
+        text.gauge("botmesh_ready", "1 if /readyz returns 200, otherwise 0", ready);
     }
 }

@@ -18,16 +18,16 @@ const AGAIN: Duration = Duration::from_millis(100);
 /// `drain`.
 #[derive(Debug, Args)]
 pub(crate) struct DrainArgs {
-    /// Which node, by id or name; the one that is asked where not given
+    /// Id or name of the node [default: the node at --cluster]
     #[arg(value_name = "NODE")]
     node: Option<String>,
-    /// Take it back: the node works as ever
+    /// Cancel the drain and return the node to service
     #[arg(long, conflicts_with_all = ["notice", "wait"])]
     undo: bool,
-    /// How long it still takes messages, for load balancers to notice that it is not ready
+    /// How long the node keeps accepting messages, so that load balancers notice it is not ready
     #[arg(long, value_name = "TIME", default_value = "2s")]
     notice: String,
-    /// How long to wait until it may be stopped
+    /// How long to wait for the drain to finish
     #[arg(long, value_name = "TIME", default_value = "60s")]
     wait: String,
     #[command(flatten)]
@@ -37,13 +37,13 @@ pub(crate) struct DrainArgs {
 /// `replace`.
 #[derive(Debug, Args)]
 pub(crate) struct ReplaceArgs {
-    /// The dead node, by id or name
+    /// Id or name of the failed node
     #[arg(value_name = "OLD")]
     old: String,
-    /// Who takes its place, by id or name; the only member without a vote where not given
+    /// Id or name of its replacement [default: the only non-voting node]
     #[arg(value_name = "NEW")]
     new: Option<String>,
-    /// Wait this long for the new node to join and catch up
+    /// How long to wait for the replacement to join and catch up
     #[arg(long, value_name = "TIME", default_value = "0s")]
     wait: String,
     #[command(flatten)]
@@ -51,8 +51,9 @@ pub(crate) struct ReplaceArgs {
 }
 
 fn time(flag: &str, text: &str) -> Result<Duration, Failure> {
-    humantime::parse_duration(text)
-        .map_err(|error| Failure::Usage(format!("--{flag}: {error}; write 30s or 2m")))
+    humantime::parse_duration(text).map_err(|error| {
+        Failure::Usage(format!("invalid --{flag}: {error}; use a duration such as 30s or 2m"))
+    })
 }
 
 /// Says what is waited for, whenever that is something else, to whoever looks on.
@@ -101,18 +102,19 @@ pub(crate) async fn drain(settings: &Settings, args: &DrainArgs) -> Result<Strin
         if may_stop || args.undo {
             return Ok(match args.call.json {
                 true => pretty(&answer),
-                false if args.undo => format!("{name} works as ever"),
-                false => format!("{name} is drained and may be stopped"),
+                false if args.undo => format!("{name} is back in service"),
+                false => format!("{name} is drained and can be stopped"),
             });
         }
         let listed = answer["waits_for"].as_array().into_iter().flatten();
         let what = listed.filter_map(Value::as_str).collect::<Vec<_>>().join(", ");
         if Instant::now() >= until {
             return Err(Failure::NoAnswer(format!(
-                "{name} is drained and still waits for {what}; a stop now cuts that off, and the others do it again"
+                "{name} is still waiting for {what}; stopping it now cancels that work, and \
+                 another node will redo it"
             )));
         }
-        waits.say(format!("{name} waits for {what}"));
+        waits.say(format!("{name} is waiting for {what}"));
         tokio::time::sleep(AGAIN).await;
     }
 }
@@ -121,11 +123,11 @@ pub(crate) async fn drain(settings: &Settings, args: &DrainArgs) -> Result<Strin
 pub(crate) async fn snapshot(settings: &Settings, args: &CallArgs) -> Result<String, Failure> {
     let client = Client::new(settings)?;
     let writing = client.change("/cluster/snapshot", json!({}));
-    let answer = with_progress(|| "the node writes it".to_owned(), writing).await?;
+    let answer = with_progress(|| "the node is writing the snapshot".to_owned(), writing).await?;
     Ok(match args.json {
         true => pretty(&answer),
         false => format!(
-            "node {} has a snapshot of {} bytes, up to entry {}",
+            "node {} has a snapshot of {} bytes, up to log entry {}",
             answer["node_id"], answer["bytes"], answer["index"]
         ),
     })
@@ -159,7 +161,7 @@ pub(crate) async fn replace(settings: &Settings, args: &ReplaceArgs) -> Result<S
     Ok(match args.call.json {
         true => pretty(&answer),
         false => format!(
-            "node {} has the place of node {old}; voters: {}\nnode {old} must never run again: delete its directory",
+            "node {} replaced node {old}; voters: {}\nnode {old} must never run again: delete its data directory",
             answer["by"], answer["voters"]
         ),
     })

@@ -10,25 +10,25 @@ use serde_json::{Value, json};
 use super::client::{Client, columns, find, pretty, table};
 use super::failure::Failure;
 use super::node_args::CallArgs;
-use super::output::say;
+use super::output::{program, say};
 use crate::bot::ChatStatus;
 use crate::config::Settings;
 
 /// `dead`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Dead {
-    /// Show messages and replies that were given up
+    /// List dead-lettered messages and undelivered replies
     List(CallArgs),
-    /// Handle a message once more, or send a reply
+    /// Process a message again, or resend a reply
     Retry(DeadArgs),
-    /// Forget it
+    /// Discard a message or reply permanently
     Drop(DeadArgs),
 }
 
 /// What `dead retry` and `dead drop` are told.
 #[derive(Debug, Args)]
 pub(crate) struct DeadArgs {
-    /// Which, by the first column of `dead list`; several may be named
+    /// One or more ids from the first column of `dead list`
     #[arg(value_name = "ID", required = true)]
     ids: Vec<String>,
     #[command(flatten)]
@@ -75,18 +75,17 @@ pub(crate) async fn dead(settings: &Settings, what: &Dead) -> Result<String, Fai
             }
             let given = Given::deserialize(&answer);
             let given =
-                given.map_err(|error| Failure::Other(format!("another answer: {error}")))?;
+                given.map_err(|error| Failure::Other(format!("unexpected response: {error}")))?;
             let messages = given.messages.iter().map(|one| {
-                let why = format!("a message, given up after {} attempts", one.attempts);
+                let why = format!("message failed after {} attempts", one.attempts);
                 [one.ticket.to_string(), one.chat.clone(), why]
             });
-            let replies = given
-                .replies
-                .iter()
-                .map(|one| [one.id.clone(), one.chat.clone(), format!("a reply: {}", one.why)]);
+            let replies = given.replies.iter().map(|one| {
+                [one.id.clone(), one.chat.clone(), format!("reply not delivered: {}", one.why)]
+            });
             return Ok(match given.messages.len() + given.replies.len() {
-                0 => "nothing was given up".to_owned(),
-                _ => columns(&["ID", "CHAT", "WHAT"], messages.chain(replies)),
+                0 => "no dead letters".to_owned(),
+                _ => columns(&["ID", "CHAT", "REASON"], messages.chain(replies)),
             });
         }
         Dead::Retry(args) => (args, "retry"),
@@ -95,7 +94,7 @@ pub(crate) async fn dead(settings: &Settings, what: &Dead) -> Result<String, Fai
     for id in &args.ids {
         client.change("/bot/dead", json!({ "id": id, "action": action })).await?;
     }
-    let done = if action == "retry" { "tried again" } else { "dropped" };
+    let done = if action == "retry" { "queued for retry" } else { "dropped" };
     match args.call.json {
         true => Ok(pretty(&json!({ "done": args.ids }))),
         false => Ok(format!("{}: {done}", args.ids.join(", "))),
@@ -112,17 +111,17 @@ pub(crate) struct ChatArgs {
 /// What can be done about a chat of a running group.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ChatVerb {
-    /// Show how a chat of a running group stands
+    /// Show the state of one chat in a running cluster
     Show(ShowArgs),
 }
 
 /// `chat show`.
 #[derive(Debug, Args)]
 pub(crate) struct ShowArgs {
-    /// CHANNEL:CHAT, or CHANNEL:CHAT:PARTICIPANT in a group
+    /// Chat key: CHANNEL:CHAT, or CHANNEL:CHAT:PARTICIPANT in a group chat
     #[arg(value_name = "KEY")]
     key: String,
-    /// Show what is kept of it as well, texts included; as JSON
+    /// Print everything stored for the chat, including message texts, as JSON
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -138,32 +137,34 @@ pub(crate) async fn show_chat(settings: &Settings, args: &ShowArgs) -> Result<St
         return Ok(pretty(&answer));
     }
     let status = ChatStatus::deserialize(&answer);
-    let status = status.map_err(|error| Failure::Other(format!("another answer: {error}")))?;
+    let status = status.map_err(|error| Failure::Other(format!("unexpected response: {error}")))?;
     let turn = match answer["turn"]["holder"].as_u64() {
         Some(holder) => format!("held by {holder}, {} waiting", answer["turn"]["waiting"]),
         None => "free".to_owned(),
     };
     let conversation = match &status.conversation {
-        Some(one) if one.question.is_some() => format!("{}, waits in step {}", one.flow, one.step),
+        Some(one) if one.question.is_some() => {
+            format!("{}, waiting in step {}", one.flow, one.step)
+        }
         Some(one) => format!("{}, in step {}", one.flow, one.step),
-        None => "none is kept".to_owned(),
+        None => "none stored".to_owned(),
     };
     let mut text = format!(
         "chat          {}\nturn          {turn}\nconversation  {conversation}\n",
         status.chat
     );
     if status.with_person {
-        text += "              a person talks in the bot's place\n";
+        text += "              handed off to a human\n";
     }
     text += &format!(
-        "replies       {} to be sent, {} given up\n",
+        "replies       {} to be sent, {} undelivered\n",
         status.unsent.len(),
         status.undelivered.len()
     );
     let letters: Vec<String> = status.dead_letters.iter().map(ToString::to_string).collect();
     if !letters.is_empty() {
-        text +=
-            &format!("messages      given up: {} (botmesh dead retry ID)\n", letters.join(", "));
+        let (letters, program) = (letters.join(", "), program());
+        text += &format!("dead letters  {letters} (retry with `{program} dead retry ID`)\n");
     }
     Ok(text)
 }
@@ -171,10 +172,10 @@ pub(crate) async fn show_chat(settings: &Settings, args: &ShowArgs) -> Result<St
 /// `can-stop`.
 #[derive(Debug, Args)]
 pub(crate) struct CanStopArgs {
-    /// Which node, by id or name; the one that is asked where not given
+    /// Id or name of the node [default: the node at --cluster]
     #[arg(value_name = "NODE")]
     node: Option<String>,
-    /// Ask again until it may stop, for this long
+    /// Keep checking for this long until the node can be stopped
     #[arg(long, value_name = "TIME")]
     wait: Option<String>,
     #[command(flatten)]
@@ -185,16 +186,18 @@ pub(crate) struct CanStopArgs {
 pub(crate) async fn can_stop(settings: &Settings, args: &CanStopArgs) -> Result<String, Failure> {
     let client = Client::new(settings)?;
     let wait = args.wait.as_deref().map(humantime::parse_duration).transpose();
-    let wait = wait.map_err(|error| Failure::Usage(format!("--wait: {error}; write 30s or 2m")))?;
+    let wait = wait.map_err(|error| {
+        Failure::Usage(format!("invalid --wait: {error}; use a duration such as 30s or 2m"))
+    })?;
     let until = tokio::time::Instant::now() + wait.unwrap_or_default();
     let looks = async || {
         let (status, _) = client.status().await?;
-        let none = || Failure::Refused(format!("{} belongs to no group yet", status.name));
+        let none = || Failure::Refused(format!("{} has not joined a cluster yet", status.name));
         let id = match &args.node {
             Some(node) => find(&status, node)?,
             None => status.node_id.ok_or_else(none)?,
         };
-        let refused = |why| Failure::Refused(format!("node {id} may not stop: {why}"));
+        let refused = |why| Failure::Refused(format!("node {id} cannot be stopped safely: {why}"));
         status.goes_on_without(id).map(|()| id).map_err(refused)
     };
     loop {
@@ -202,7 +205,7 @@ pub(crate) async fn can_stop(settings: &Settings, args: &CanStopArgs) -> Result<
             Ok(id) if args.call.json => {
                 return Ok(pretty(&json!({ "node_id": id, "can_stop": true })));
             }
-            Ok(id) => return Ok(format!("node {id} may stop; the group goes on")),
+            Ok(id) => return Ok(format!("node {id} can be stopped; the cluster stays available")),
             // Also where the node is not there yet, or the one that is asked.
             Err(why) if tokio::time::Instant::now() >= until => return Err(why),
             Err(_) => tokio::time::sleep(Duration::from_millis(200)).await,
@@ -213,10 +216,10 @@ pub(crate) async fn can_stop(settings: &Settings, args: &CanStopArgs) -> Result<
 /// `top`.
 #[derive(Debug, Args)]
 pub(crate) struct TopArgs {
-    /// How often it looks
+    /// Refresh interval
     #[arg(long, value_name = "TIME", default_value = "1s")]
     every: String,
-    /// End after this many looks
+    /// Exit after this many refreshes
     #[arg(long, value_name = "N")]
     times: Option<u64>,
     #[command(flatten)]
@@ -227,7 +230,9 @@ pub(crate) struct TopArgs {
 pub(crate) async fn top(settings: &Settings, args: &TopArgs) -> Result<String, Failure> {
     let client = Client::new(settings)?;
     let every = humantime::parse_duration(&args.every);
-    let every = every.map_err(|error| Failure::Usage(format!("--every: {error}; write 1s")))?;
+    let every = every.map_err(|error| {
+        Failure::Usage(format!("invalid --every: {error}; use a duration such as 1s"))
+    })?;
     let every = every.max(Duration::from_millis(100));
     let (mut before, mut looks) = (None, 0);
     loop {

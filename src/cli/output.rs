@@ -19,6 +19,22 @@ pub(crate) fn call(work: impl Future<Output = Result<String, Failure>>) -> Resul
     Ok(())
 }
 
+/// Returns this program's command as the user typed it, for command lines that they can paste.
+pub(crate) fn program() -> String {
+    let typed = std::env::args_os().next().unwrap_or_else(|| "botmesh".into());
+    quoted(&typed.to_string_lossy())
+}
+
+/// Quotes a word for a POSIX shell, if it needs quoting.
+pub(crate) fn quoted(word: &str) -> String {
+    let plain = |c: char| c.is_alphanumeric() || "/._-+:@%,".contains(c);
+    if !word.is_empty() && word.chars().all(plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
 /// Prints a line for people or scripts. A reader that went away is no reason to stop.
 pub(crate) fn say(line: &str) {
     let mut out = std::io::stdout().lock();

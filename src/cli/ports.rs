@@ -30,7 +30,7 @@ pub(crate) fn bind(what: &str, address: &HostPort) -> Result<TcpListener, Failur
         .ok()
         .and_then(|mut found| found.next())
         .ok_or_else(|| {
-            Failure::Usage(format!("{what} {address}: the host {:?} has no address", address.host))
+            Failure::Usage(format!("{what} {address}: cannot resolve the host {:?}", address.host))
         })?;
     let until = Instant::now() + OWNERLESS_WAIT;
     loop {
@@ -50,7 +50,7 @@ pub(crate) fn bind(what: &str, address: &HostPort) -> Result<TcpListener, Failur
 
 fn refused(what: &str, address: &HostPort, resolved: SocketAddr, error: &io::Error) -> Failure {
     if error.kind() != io::ErrorKind::AddrInUse {
-        return Failure::Usage(format!("{what} {address}: cannot listen there: {error}"));
+        return Failure::Usage(format!("{what} {address}: cannot listen on this address: {error}"));
     }
     let by = match owner(resolved.port()) {
         Some(Owner { pid, name }) => format!("by pid {pid} ({name}); stop it"),

@@ -106,13 +106,13 @@ async fn life(
         |host: &str| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     if frame == Frame::Demo && !settings.witness && !local(&settings.public.host) {
         tracing::warn!(
-            "/webhooks/demo is open: whoever reaches {} speaks to the bot as any chat there; close it \
-             with demo_webhook = false",
+            "/webhooks/demo is unauthenticated: anyone who can reach {} can send messages as any \
+             user; disable it with `demo_webhook = false`",
             parts.public
         );
     }
     match settings.witness {
-        true => say(&format!("{name} votes: cluster {}", parts.cluster)),
+        true => say(&format!("{name} runs as a witness: cluster {}", parts.cluster)),
         false => {
             say(&format!(
                 "{name} serves: public http://{}, cluster {}",
@@ -152,8 +152,9 @@ fn name(settings: &Settings) -> Result<String, Failure> {
     }
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let host = host.trim().to_owned();
-    crate::types::check_name("name", &host)
-        .map_err(|error| Failure::Usage(format!("the host's {error}; give the node a --name")))?;
+    crate::types::check_name("name", &host).map_err(|error| {
+        Failure::Usage(format!("cannot use the host name as the node's name: {error}; set --name"))
+    })?;
     Ok(host)
 }
 
@@ -167,8 +168,8 @@ fn bind(settings: &Settings) -> Result<Ports, Failure> {
         Some(advertise) => advertise.clone(),
         None if settings.cluster.is_unspecified() => {
             return Err(Failure::Usage(format!(
-                "cluster listener {}: peers cannot dial that address; say with --advertise \
-                 HOST:PORT how they reach this node",
+                "cluster listener {}: other nodes cannot connect to a wildcard address; set \
+                 --advertise HOST:PORT to the address at which they reach this node",
                 settings.cluster
             )));
         }
@@ -181,7 +182,7 @@ fn bind(settings: &Settings) -> Result<Ports, Failure> {
 fn local(listener: &TcpListener) -> Result<(String, u16), Failure> {
     let address = listener
         .local_addr()
-        .map_err(|error| Failure::Other(format!("a listener has no address: {error}")))?;
+        .map_err(|error| Failure::Other(format!("cannot read a listener's address: {error}")))?;
     Ok((address.to_string(), address.port()))
 }
 
@@ -351,7 +352,7 @@ impl Parts {
             // Not `ready()`: a standby of a polled service is one that may be counted on.
             bot.started().await;
             health.bot_is_ready();
-            tracing::info!("the bot runs");
+            tracing::info!("the bot is running");
         });
         let bot = running;
         let stop_within = settings.stop_within;
@@ -371,19 +372,19 @@ impl Parts {
     async fn ended(&mut self) -> Failure {
         let fault = |what: &str, ended: Result<io::Result<()>, tokio::task::JoinError>| {
             let why = match ended {
-                Ok(Ok(())) => "it stopped".to_owned(),
+                Ok(Ok(())) => "no error was reported".to_owned(),
                 Ok(Err(error)) => error.to_string(),
                 Err(error) => error.to_string(),
             };
-            Failure::Other(format!("the {what} listener ended: {why}"))
+            Failure::Other(format!("the {what} listener stopped unexpectedly: {why}"))
         };
         tokio::select! {
             ended = &mut self.public_listener => fault("public", ended),
             ended = &mut self.cluster_listener => fault("cluster", ended),
             ended = &mut self.bot => match ended {
-                Ok(Ok(())) => Failure::Other("the bot ended by itself".to_owned()),
-                Ok(Err(error)) => Failure::Other(format!("the bot ended: {error}")),
-                Err(error) => Failure::Other(format!("the bot ended: {error}")),
+                Ok(Ok(())) => Failure::Other("the bot stopped unexpectedly".to_owned()),
+                Ok(Err(error)) => Failure::Other(format!("the bot failed: {error}")),
+                Err(error) => Failure::Other(format!("the bot failed: {error}")),
             },
             refused = never_joined(&self.node) => refused,
             why = halted(&self.node) => Failure::TooOld(why),
@@ -397,10 +398,12 @@ impl Parts {
         let prepared = task::spawn(async move { node.prepare_stop().await });
         self.stop.bot.cancel();
         match tokio::time::timeout(bot_within, &mut self.bot).await {
-            Ok(Ok(Ok(()))) => tracing::info!("the bot has stopped; its chats are the others'"),
+            Ok(Ok(Ok(()))) => tracing::info!("the bot has stopped and released its chats"),
             Ok(Ok(Err(error))) => tracing::warn!(%error, "the bot did not stop cleanly"),
             Ok(Err(error)) => tracing::warn!(%error, "the bot did not stop cleanly"),
-            Err(_) => tracing::warn!("the bot did not stop in time; its lease will end"),
+            Err(_) => tracing::warn!(
+                "the bot did not stop in time; its chats fail over when its lease expires"
+            ),
         }
         self.stop.public.cancel();
         self.stop.calls.cancel();
@@ -474,7 +477,7 @@ fn listen(
     let listener = listener
         .set_nonblocking(true)
         .and_then(|()| tokio::net::TcpListener::from_std(listener))
-        .map_err(|error| Failure::Other(format!("cannot use a listener: {error}")))?;
+        .map_err(|error| Failure::Other(format!("cannot start a listener: {error}")))?;
     let limits = http::listen::Limits { grace: Duration::from_secs(1), ..Default::default() };
     Ok(task::spawn(http::listen::serve_with(tls, places, listener, app, limits, stop.clone())))
 }
@@ -495,7 +498,7 @@ async fn bot(
         .sticky(settings.sticky.then(Sticky::default));
     if frame == Frame::Demo {
         let bot = demo::bot(store, coordination, settings.reply_url.clone(), flows).await;
-        return bot.map_err(|error| Failure::Other(format!("the bot cannot be built: {error}")));
+        return bot.map_err(|error| Failure::Other(format!("cannot build the bot: {error}")));
     }
     let bot = flows(Bot::builder()).provider(Webchat).store(store).coordination(coordination);
     bot.build().await.map_err(|error| Failure::Usage(error.to_string()))
@@ -570,7 +573,8 @@ struct Signals {
 impl Signals {
     fn catch() -> Result<Self, Failure> {
         let catch = |kind| {
-            signal(kind).map_err(|error| Failure::Other(format!("cannot catch signals: {error}")))
+            signal(kind)
+                .map_err(|error| Failure::Other(format!("cannot install signal handlers: {error}")))
         };
         Ok(Self {
             interrupt: catch(SignalKind::interrupt())?,

@@ -21,14 +21,16 @@ pub(crate) fn read(path: &Path) -> Result<Secret, Failure> {
     let shown = path.display();
     let secret = Secret::from_file(path).map_err(|error| match error {
         SecretError::Read { source, .. } => Failure::Usage(format!(
-            "cannot read the cluster secret {shown}: {source}; copy it from a node of the group, \
-             or name it with --secret-file"
+            "cannot read the cluster secret {shown}: {source}; copy it from another node, or pass \
+             its path with --secret-file"
         )),
         other => Failure::Usage(format!("{shown}: {other}")),
     })?;
     let mode = std::fs::metadata(path).map_or(0, |data| data.permissions().mode());
     if mode & 0o077 != 0 {
-        tracing::warn!("the cluster secret {shown} can be read by others; chmod 600 {shown}");
+        tracing::warn!(
+            "the cluster secret {shown} is accessible to other users; run `chmod 600 {shown}`"
+        );
     }
     Ok(secret)
 }

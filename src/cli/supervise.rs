@@ -21,7 +21,7 @@ use super::up::{describe, grace};
 /// Runs the verb on the calling thread, which has to be the main one (see [`crate::supervise`]).
 pub(crate) fn supervise(settings: &Settings, command: &[String]) -> Result<(), Failure> {
     let Some((program, arguments)) = command.split_first() else {
-        return Err(Failure::Usage("say what to run: botmesh supervise -- COMMAND".to_owned()));
+        return Err(Failure::Usage("missing command: use `supervise -- COMMAND`".to_owned()));
     };
     let name = Path::new(program).file_name().map_or(program.clone(), |name| {
         // Lossy only for names nobody can type.
@@ -47,7 +47,8 @@ pub(crate) fn supervise(settings: &Settings, command: &[String]) -> Result<(), F
 }
 
 async fn watch_over(options: Options) -> Result<(), Failure> {
-    let fault = |error: std::io::Error| Failure::Other(format!("cannot catch signals: {error}"));
+    let fault =
+        |error: std::io::Error| Failure::Other(format!("cannot install signal handlers: {error}"));
     let mut interrupt = signal(SignalKind::interrupt()).map_err(fault)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(fault)?;
     let (orders, receiver) = watch::channel(Order::Run);

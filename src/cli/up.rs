@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::client::Client;
 use super::failure::Failure;
-use super::output::say;
+use super::output::{program, say};
 use super::{encryption, ports, secret};
 use crate::config::{HostPort, Settings};
 use crate::http::console;
@@ -52,7 +52,7 @@ struct Plan {
 pub(crate) fn up(settings: &Settings, config: Option<&Path>) -> Result<(), Failure> {
     let plans = plan(settings)?;
     permissions::create_dir_all(&settings.dir).map_err(|error| {
-        Failure::Directory(format!("cannot make {}: {error}", settings.dir.display()))
+        Failure::Directory(format!("cannot create {}: {error}", settings.dir.display()))
     })?;
     let _only = lock(&settings.dir)?;
     permissions::restrict_data_dir(&settings.dir);
@@ -65,8 +65,9 @@ pub(crate) fn up(settings: &Settings, config: Option<&Path>) -> Result<(), Failu
     let secret_path = secret::path(settings);
     secret::make(&secret_path)?;
     let secret = secret::read(&secret_path)?;
-    let program = std::env::current_exe()
-        .map_err(|error| Failure::Other(format!("cannot find this program's file: {error}")))?;
+    let program = std::env::current_exe().map_err(|error| {
+        Failure::Other(format!("cannot find this program's executable: {error}"))
+    })?;
     let tls = encryption::of(settings, &secret)?;
     let client =
         |plan: &Plan| Client::with(plan.cluster.dialled_here(), secret.clone(), tls.clone());
@@ -87,22 +88,26 @@ pub(crate) fn up(settings: &Settings, config: Option<&Path>) -> Result<(), Failu
 
 fn plan(settings: &Settings) -> Result<Vec<Plan>, Failure> {
     let past = |what: &str| {
-        Failure::Usage(format!("{what}: {} nodes run past port 65535", settings.nodes))
+        Failure::Usage(format!(
+            "--{what}: {} nodes would need ports above 65535; use a lower port",
+            settings.nodes
+        ))
     };
     for (what, base) in [("public", &settings.public), ("cluster", &settings.cluster)] {
         if base.port == 0 {
             return Err(Failure::Usage(format!(
-                "{what}: up needs a port; node i adds i - 1 to it"
+                "--{what}: `up` needs a fixed port, because its nodes use consecutive ports"
             )));
         }
     }
     let beyond = settings.dir.join(format!("n{}", settings.nodes + 1));
     if beyond.exists() {
         return Err(Failure::Usage(format!(
-            "{} is there: this group had more than {} nodes; start it with as many as before, then \
-             `botmesh leave` takes one out, and its directory can go",
+            "{} exists, so this cluster has more than {} nodes. To shrink it, start all nodes, remove \
+             one with `{} leave`, and delete that node's directory",
             beyond.display(),
-            settings.nodes
+            settings.nodes,
+            program()
         )));
     }
     (0..settings.nodes)
@@ -128,7 +133,7 @@ fn lock(dir: &Path) -> Result<File, Failure> {
         let mut pid = String::new();
         file.read_to_string(&mut pid).map_err(fault)?;
         return Err(Failure::Directory(format!(
-            "{} belongs to a running `botmesh up` (pid {}); stop that one, or give another --dir",
+            "{} is in use by another `up` process (pid {}); stop it, or use another --dir",
             dir.display(),
             pid.trim()
         )));
@@ -230,7 +235,8 @@ async fn watch_over(
     clients: &[Client],
     options: supervise::Options,
 ) -> Result<(), Failure> {
-    let fault = |error: std::io::Error| Failure::Other(format!("cannot catch signals: {error}"));
+    let fault =
+        |error: std::io::Error| Failure::Other(format!("cannot install signal handlers: {error}"));
     let mut interrupt = signal(SignalKind::interrupt()).map_err(fault)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(fault)?;
     let (orders, receiver) = watch::channel(Order::Run);
@@ -245,7 +251,7 @@ async fn watch_over(
             () = &mut children => break,
             () = asked(&mut interrupt, &mut terminate) => {
                 if *orders.borrow() == Order::Run {
-                    say("botmesh: stopping; once more kills at once");
+                    say("botmesh: stopping; press Ctrl-C again to kill the nodes");
                     orders.send_replace(Order::Stop);
                 } else {
                     orders.send_replace(Order::Kill);
@@ -281,7 +287,10 @@ async fn watch_over(
     }
     let order = *orders.borrow();
     match order {
-        Order::Run => Err(Failure::Other("all nodes have ended; see DIR/n1/output.log".to_owned())),
+        Order::Run => {
+            let log = settings.dir.join("n1/output.log");
+            Err(Failure::Other(format!("all nodes have exited; see {}", log.display())))
+        }
         Order::Interrupt | Order::Stop => Ok(()),
         Order::Kill => Err(Failure::Killed),
     }
@@ -305,7 +314,9 @@ async fn wait_ready(plans: &[Plan], clients: &[Client]) {
             None => return,
             Some(what) if since.elapsed() >= PATIENCE && !said => {
                 said = true;
-                say(&format!("botmesh: still waiting: {what}; the nodes' logs say why"));
+                say(&format!(
+                    "botmesh: still waiting: {what}; see output.log in the node's directory"
+                ));
             }
             Some(_) => {}
         }
@@ -320,16 +331,16 @@ async fn missing(plans: &[Plan], clients: &[Client]) -> Option<String> {
         }
         let status = match client.status().await {
             Ok((status, _)) => status,
-            Err(error) => return Some(format!("{} has no status: {error}", plan.name)),
+            Err(error) => return Some(format!("cannot get the status of {}: {error}", plan.name)),
         };
         let member = |plan: &&Plan| status.nodes.iter().any(|node| node.name == plan.name);
         if let Some(absent) = plans.iter().find(|plan| !member(plan)) {
-            return Some(format!("{} is not a member yet, says {}", absent.name, plan.name));
+            return Some(format!("{} has not joined yet, according to {}", absent.name, plan.name));
         }
         let voters = status.nodes.iter().filter(|node| node.role != Role::Learner).count();
         let wanted = voters_of(plans.len());
         if voters < wanted {
-            return Some(format!("{voters} of {wanted} voters, says {}", plan.name));
+            return Some(format!("{voters} of {wanted} voters, according to {}", plan.name));
         }
     }
     None
@@ -379,7 +390,7 @@ fn banner(settings: &Settings, plans: &[Plan]) {
         let link = console::link(&settings.cluster.dialled_here().to_string(), &secret);
         lines.push(format!("  console  {link}"));
     }
-    lines.push("  Ctrl-C stops all nodes; their data stays".to_owned());
+    lines.push("  Ctrl-C stops all nodes and keeps their data".to_owned());
     for line in lines {
         say(&line);
     }
@@ -404,33 +415,35 @@ pub(crate) fn describe(event: &Event, order: Order) -> Option<String> {
             return None;
         }
         Event::Reported { name, took } => {
-            tracing::debug!(%name, ?took, "the group knows of its death");
+            tracing::debug!(%name, ?took, "reported the exit to the cluster");
             return None;
         }
         Event::Unreported { name, why } if order != Order::Run => {
-            tracing::debug!(%name, %why, "its death was not reported");
+            tracing::debug!(%name, %why, "could not report the exit to the cluster");
             return None;
         }
         Event::Unreported { name, why } => {
-            format!("{name} | its death was not reported, its lease decides: {why}")
+            format!(
+                "{name} | could not report its exit, so failover waits for its lease to expire: {why}"
+            )
         }
         Event::Stranger { name, pid, child } => format!(
-            "{name} | death reports are off: process {pid} acts in the group and is not the one \
-             that is waited for ({child}); let the command replace its shell with `exec`"
+            "{name} | death reports are off: the bot runs as process {pid}, but the supervised \
+             process is {child}; if a shell script starts the bot, use `exec`"
         ),
-        Event::Hangs { name, why } => format!("{name} hangs ({why}); killing it"),
+        Event::Hangs { name, why } => format!("{name} is hung ({why}); killing it"),
         Event::Failed { name, why } => format!("{name} | {why}"),
         Event::Warned { name, line } => format!("{name} | {line}"),
         Event::Ended { name, status, again_in } => {
             let how = match (again_in, order) {
                 (Some(pause), _) => {
-                    format!("starting it again in {}", humantime::format_duration(*pause))
+                    format!("restarting it in {}", humantime::format_duration(*pause))
                 }
                 (None, Order::Run) => "it stays down (--no-restart)".to_owned(),
                 (None, _) if status.success() => return None,
-                (None, _) => "while stopping".to_owned(),
+                (None, _) => "it was shutting down".to_owned(),
             };
-            format!("{name} ended ({status}); {how}")
+            format!("{name} exited ({status}); {how}")
         }
     })
 }
@@ -468,7 +481,7 @@ mod tests {
         let at = dir.path().display().to_string();
         assert!(plan(&settings(&[("dir", &at)])).is_ok());
         let fewer = plan(&settings(&[("dir", &at), ("nodes", "2")]));
-        assert!(matches!(fewer, Err(Failure::Usage(text)) if text.contains("botmesh leave")));
+        assert!(matches!(fewer, Err(Failure::Usage(text)) if text.contains(" leave`")));
     }
 
     #[test]

@@ -22,31 +22,31 @@ use super::link::{self, Answer, Contacts, SOCKET_VARIABLE, Said};
 use crate::tls::{Keys, Mode, Tls};
 use crate::types::ProcessToken;
 
-/// The variable in which a parent passes its pid to its child.
+/// The environment variable in which the supervisor passes its pid to a child.
 pub const PARENT_VARIABLE: &str = "BOTMESH__PARENT";
 
 /// How long the parent may take to say whom it waits for.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// Why the child must not run.
+/// The error returned by [`attach`]. The child should exit, because it could become an orphan.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OrphanError {
-    /// The parent has ended already.
-    #[error("the parent process {parent} has ended; start again with `botmesh up`")]
+    /// The parent process has already exited.
+    #[error("the supervisor (pid {parent}) has exited; start `up` or `supervise` again")]
     ParentGone {
-        /// Its pid.
+        /// The parent's process id.
         parent: String,
     },
-    /// The kernel refused.
-    #[error("cannot tie this process to its parent: {why}")]
+    /// The kernel rejected the request for a parent-death signal.
+    #[error("cannot set the parent-death signal: {why}")]
     Refused {
-        /// The system's word.
+        /// The operating system's error message.
         why: String,
     },
 }
 
-/// The connection of this process to the supervisor that waits for it.
+/// The connection from this process to its supervisor.
 #[derive(Debug)]
 pub struct Link {
     token: ProcessToken,
@@ -59,9 +59,15 @@ pub struct Link {
 
 static LINK: OnceLock<Result<Option<Arc<Link>>, OrphanError>> = OnceLock::new();
 
-/// Ties this process's life to its parent's, if a parent asked for it, and fetches its token. To be
-/// called first thing, on the main thread; opening a node does it where the program did not. `None`
-/// where nobody supervises this process, or waits for another than this one, which is then logged.
+/// Connects to the supervisor, if there is one, and makes this process exit when the supervisor does.
+///
+/// Call this first thing on the main thread. Opening a node calls it if the program has not.
+/// Returns `None` if there is no supervisor, or if it supervises a different process; the second
+/// case is logged.
+///
+/// # Errors
+///
+/// Fails if the supervisor has already exited, or if the parent-death signal cannot be set.
 pub fn attach() -> Result<Option<Arc<Link>>, OrphanError> {
     let variable = |name| std::env::var(name).ok();
     let enter = || tie(variable(PARENT_VARIABLE), variable(SOCKET_VARIABLE));
@@ -79,13 +85,13 @@ fn tie(parent: Option<String>, socket: Option<String>) -> Result<Option<Arc<Link
         Some(Ok(Ok(link))) => Ok(Some(Arc::new(link))),
         Some(Ok(Err(why))) => {
             tracing::warn!(
-                "death reports are off: {why}; let the supervised command replace its shell \
-                 (`exec`), or supervise the bot itself"
+                "death reports are off: {why}; start the bot with `exec` in its shell script, or \
+                 supervise the bot directly"
             );
             Ok(None)
         }
         Some(Err(error)) if direct => {
-            tracing::warn!(%error, "death reports are off: the supervisor's socket does not answer");
+            tracing::warn!(%error, "death reports are off: the supervisor does not respond");
             Ok(None)
         }
         None if direct => Ok(None),
@@ -115,12 +121,12 @@ impl Link {
         }))
     }
 
-    /// The token of this process: its sessions are to carry it.
+    /// Returns the token that identifies this process. Its sessions must be opened with it.
     pub fn token(&self) -> ProcessToken {
         self.token
     }
 
-    /// Says whom to tell when this process has died.
+    /// Sends the supervisor the nodes to notify when this process exits.
     pub fn introduce(&self, contacts: Contacts) {
         self.contacts.send_if_modified(|known| {
             let news = known.as_ref() != Some(&contacts);
@@ -147,7 +153,7 @@ impl Link {
         let link = self.clone();
         tokio::spawn(async move {
             if let Err(error) = link.keep(stream).await {
-                tracing::debug!(%error, "the supervisor's socket has ended");
+                tracing::debug!(%error, "the connection to the supervisor was closed");
             }
         });
     }

@@ -72,7 +72,7 @@ impl Children {
             // First, for a child may have ended before the signal was caught.
             self.look();
             if news.recv().await.is_none() {
-                return io::Error::other("no more signals are delivered");
+                return io::Error::other("the SIGCHLD stream has closed");
             }
         }
     }
@@ -111,7 +111,7 @@ impl Children {
         };
         match known {
             Some(child) => drop(child.send_replace(life)),
-            None => tracing::debug!(pid = raw, "buried an orphan"),
+            None => tracing::debug!(pid = raw, "reaped an orphaned process"),
         }
         life
     }

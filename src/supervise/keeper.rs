@@ -103,7 +103,7 @@ impl ChildSupervisor<'_> {
     /// One life of the child.
     async fn once(&self, past: &mut Past) -> Result<ExitStatus, String> {
         let desk = Desk::open(self.options.hang_kill.map(|after| after / BEATS))
-            .map_err(|error| format!("cannot open a socket for it: {error}"))?;
+            .map_err(|error| format!("cannot open the supervisor socket: {error}"))?;
         let mut child = self.spawn(&desk)?;
         let pid = child.pid();
         self.tell(Event::Started { name: self.spec.name.clone(), pid });
@@ -205,7 +205,7 @@ impl ChildSupervisor<'_> {
             let over = stopped.into_iter().chain(beat).min().map(|since| since + after);
             if over.is_some_and(|over| Instant::now() >= over) {
                 if looked {
-                    return if stopped.is_some() { "it is stopped" } else { "it is silent" };
+                    return if stopped.is_some() { "suspended" } else { "no heartbeat" };
                 }
                 looked = true;
                 tokio::time::sleep(SECOND_LOOK).await;

@@ -36,7 +36,7 @@ use tokio::time::Instant;
 use crate::tls::{Keys, Mode, Tls};
 use crate::types::ProcessToken;
 
-/// The variable in which a parent passes the name of its socket.
+/// The environment variable in which the supervisor passes the name of its socket to a child.
 pub const SOCKET_VARIABLE: &str = "BOTMESH__SUPERVISOR";
 
 /// Longest line; a peer list is far below, a file of authorities may be large.
@@ -44,14 +44,14 @@ const LINE_MAX: u64 = 1 << 20;
 /// Connections of one child at a time.
 const TALKS_MAX: usize = 16;
 
-/// How the survivors of a process are told of its death.
+/// The information that a supervisor needs to report a child's exit to the cluster.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contacts {
     /// The cluster secret.
     pub secret: String,
-    /// The process's own cluster address: not to be told, it is dead.
+    /// The child's own cluster address, which does not receive the report.
     pub own: String,
-    /// Cluster addresses of the other members.
+    /// The cluster addresses of the other nodes.
     pub peers: Vec<String>,
 }
 
@@ -170,7 +170,7 @@ impl Desk {
                     if !std::mem::replace(&mut refused, true) {
                         stranger(other);
                     }
-                    let why = format!("process {child} is waited for, not {other}");
+                    let why = format!("the supervised process is {child}, not {other}");
                     talks.push(talk(stream, Answer::Refused { why }, known));
                 }
             }
@@ -200,10 +200,10 @@ async fn talk(mut stream: UnixStream, answer: Answer, known: &Mutex<Acquaintance
             Ok(Said::Contacts(contacts)) => known.lock().contacts = Some(contacts),
             Ok(Said::Tls { mode, keys }) => match Tls::new(mode, keys) {
                 Ok(tls) => known.lock().tls = Some(tls),
-                Err(error) => tracing::warn!(%error, "deaths are reported in clear"),
+                Err(error) => tracing::warn!(%error, "death reports will be sent in plaintext"),
             },
             // A newer program says more.
-            Err(error) => tracing::debug!(%error, "a child said what is not understood"),
+            Err(error) => tracing::debug!(%error, "received an invalid message from a child"),
         }
     }
 }

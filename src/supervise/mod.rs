@@ -1,32 +1,29 @@
-//! The small parent process: starts programs, waits for them, tells the group when one is dead,
-//! starts them again.
+//! A parent process that runs child processes, reports their exits to the cluster, and restarts
+//! them. It implements the `up` and `supervise` subcommands.
 //!
-//! Problem: a dead replica looks like a slow one until its lease ends. But its parent *knows*: it has
-//! waited for the process. It must not be mistaken, ever; it must leave no orphan, whatever ends it;
-//! and it must not turn a program that dies at once into a busy loop. Idea: one loop a child (spawn
-//! → wait → report → back off), all on one thread. The thread matters: a child asks the kernel to be
-//! killed with its parent ([`attach`]), and the kernel means the *thread* that spawned it. So
-//! [`run`] has to be polled on the main thread, which lives as long as the process.
+//! To other nodes, a crashed replica looks like a slow one until its lease expires. Its parent
+//! process knows for certain that it has exited, and can send a *death report* so that its chats
+//! fail over immediately.
 //!
 //! ```text
-//!   parent ──spawn──► child ──connects──► parent: is it the process I wait for? ──► its token
-//!                       └─ opens its sessions in the group under the token, says who the others are
-//!   parent ──waited──► POST /cluster/declare-dead {token} ──► all the others at once
+//! 1. The parent spawns the child.
+//! 2. The child connects to the parent's socket. The parent checks its pid and returns a token.
+//! 3. The child opens its sessions with that token, and sends the parent its peers' addresses.
+//! 4. When the child exits, the parent posts the token to /cluster/declare-dead on every peer.
 //! ```
 //!
-//! Invariants: a death is reported only after `waitpid` has told it, and only of a process that was
-//! given its token by the kernel's word that it is this one; a pid is signalled only while its
-//! process has not been waited for; a child's output is kept in a bounded file; after [`run`]
-//! returns no child is left.
+//! Call [`run`] in the parent and [`attach`](fn@attach) in the child. A child asks the kernel to
+//! kill it when its parent dies, and Linux applies this to the *thread* that spawned it. Poll
+//! [`run`] on the main thread, which lives as long as the process.
 //!
-//! | file | holds |
-//! |---|---|
-//! | `children` | waiting, stops, orphans |
-//! | `keeper` | one child, life after life |
-//! | `link` | what the two say to each other, and the parent's end |
-//! | `attach` | the child's end |
-//! | `report` | telling the survivors |
-//! | `log` | the output file |
+//! The supervisor guarantees that:
+//!
+//! - an exit is reported only after `waitpid` has returned it, and only with a token that was issued
+//!   to that very process, as identified by the kernel;
+//! - a pid is never signaled after its process has been reaped;
+//! - a child that keeps crashing is restarted with exponential backoff, from 100 ms up to 5 s;
+//! - a child's log file has a limited size;
+//! - no child is left running after [`run`] returns.
 
 mod attach;
 mod children;
@@ -49,120 +46,122 @@ pub use attach::{Link, OrphanError, PARENT_VARIABLE, attach};
 pub use link::{Contacts, SOCKET_VARIABLE};
 pub use report::DEATH_PATH;
 
-/// Where a child's output goes.
+/// The destination of a child's stdout and stderr.
 #[derive(Clone, Debug)]
 pub enum Output {
-    /// To this file; rotated once to `FILE.1`. Warnings in it are told as events too.
+    /// A log file, which is rotated to `FILE.1` when it is full. Warnings and errors are also
+    /// reported as [`Event::Warned`].
     Log(PathBuf),
-    /// Where the parent's own goes.
+    /// The parent's stdout and stderr.
     Inherited,
 }
 
-/// One child.
+/// Describes how to start one child process.
 #[derive(Clone, Debug)]
 pub struct Spec {
-    /// What its lines are prefixed with.
+    /// The name that identifies the child in events.
     pub name: String,
-    /// The program.
+    /// The executable to run.
     pub program: PathBuf,
-    /// Its arguments.
+    /// The command-line arguments.
     pub arguments: Vec<String>,
-    /// Where its output goes.
+    /// The destination of the child's output.
     pub output: Output,
-    /// The file in which the child keeps its pid, if it does; removed when the child has ended.
+    /// The child's pid file, if it writes one. The supervisor removes it after the child exits.
     pub pid_file: Option<PathBuf>,
 }
 
-/// What to supervise, and how.
+/// Options for [`run`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The children.
+    /// The child processes to start.
     pub children: Vec<Spec>,
-    /// Whether an ended child is started again.
+    /// Whether to restart a child that exits.
     pub restart: bool,
-    /// How long a child may take to end by itself before it is killed.
+    /// How long a child has to exit after SIGINT or SIGTERM before it is killed.
     pub grace: Duration,
-    /// Whether deaths are reported to the group.
+    /// Whether to report exits to the cluster.
     pub report: bool,
-    /// A child that is stopped, or silent after it gave signs of life, for so long is killed.
+    /// Kills a child that has been suspended, or has stopped sending heartbeats, for this long.
+    /// `None` never kills a hung child.
     pub hang_kill: Option<Duration>,
 }
 
-/// What the parent is told to do.
+/// An instruction to the supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Order {
-    /// Keep them running.
+    /// Keep the children running.
     Run,
-    /// SIGINT, and SIGKILL after the grace.
+    /// Send SIGINT, then SIGKILL after [`Options::grace`].
     Interrupt,
-    /// SIGTERM, and SIGKILL after the grace.
+    /// Send SIGTERM, then SIGKILL after [`Options::grace`].
     Stop,
-    /// SIGKILL.
+    /// Send SIGKILL immediately.
     Kill,
 }
 
-/// What happened.
+/// An event in the life of a child process.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// A child runs.
+    /// A child was started.
     Started {
-        /// Its name.
+        /// The child's name.
         name: String,
-        /// Its pid.
+        /// The child's process id.
         pid: u32,
     },
     /// A child could not be started.
     Failed {
-        /// Its name.
+        /// The child's name.
         name: String,
-        /// Why.
+        /// The reason for the failure.
         why: String,
     },
-    /// A child ended.
+    /// A child exited.
     Ended {
-        /// Its name.
+        /// The child's name.
         name: String,
-        /// How.
+        /// The child's exit status.
         status: ExitStatus,
-        /// When it is started again; `None` = never.
+        /// The delay before the restart, or `None` if the child is not restarted.
         again_in: Option<Duration>,
     },
-    /// A process that is not the one waited for asked for the child's token and was refused: what
-    /// it does in the group is not known to end with the child.
+    /// A process other than the child requested the child's token and was rejected, because it could
+    /// outlive the child. This happens if a shell script starts the bot without `exec`.
     Stranger {
         /// The child's name.
         name: String,
-        /// Who asked.
+        /// The id of the process that requested the token.
         pid: u32,
-        /// Who is waited for.
+        /// The id of the supervised process.
         child: u32,
     },
-    /// A child hangs and is killed.
+    /// A child is hung and is being killed.
     Hangs {
-        /// Its name.
+        /// The child's name.
         name: String,
-        /// How that shows.
+        /// How the hang was detected.
         why: &'static str,
     },
-    /// The group has committed that a child is dead.
+    /// The cluster has committed the report that a child exited.
     Reported {
-        /// Its name.
+        /// The child's name.
         name: String,
-        /// How long that took.
+        /// How long the report took.
         took: Duration,
     },
-    /// The group could not be told; the child's lease decides.
+    /// A child's exit could not be reported. Its chats fail over when its lease expires.
     Unreported {
-        /// Its name.
+        /// The child's name.
         name: String,
-        /// Why.
+        /// The reason for the failure.
         why: String,
     },
-    /// A child wrote a warning, an error or a panic.
+    /// A child logged a warning, an error or a panic.
     Warned {
-        /// Its name.
+        /// The child's name.
         name: String,
-        /// The line.
+        /// The log line.
         line: String,
     },
 }
@@ -174,8 +173,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// A child that ran this long is well again: its next pause is the first one.
 const WELL_AFTER: Duration = Duration::from_secs(10);
 
-/// Runs the children until ordered to stop, or until all have ended for good. Poll it on the main
-/// thread (see the module).
+/// Runs the children until `orders` stops them, or until all have exited and will not be restarted.
+///
+/// Poll this future on the main thread; see the [module documentation](self).
 pub async fn run(options: Options, orders: watch::Receiver<Order>, events: mpsc::Sender<Event>) {
     let children = Children::new();
     let keepers = options.children.iter().map(|spec| {
@@ -192,7 +192,7 @@ pub async fn run(options: Options, orders: watch::Receiver<Order>, events: mpsc:
     tokio::select! {
         // First, so that the signal is caught before the first child is started.
         biased;
-        error = children.watch() => tracing::error!(%error, "children cannot be waited for"),
+        error = children.watch() => tracing::error!(%error, "cannot wait for child processes"),
         _ = keepers => {}
     }
 }

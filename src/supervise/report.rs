@@ -18,7 +18,7 @@ use crate::tls::Tls;
 use crate::tls::client::{Client, Options, requests};
 use crate::types::ProcessToken;
 
-/// The path a death is reported to, on any cluster listener.
+/// The path on the cluster listener that accepts death reports.
 pub const DEATH_PATH: &str = "/cluster/declare-dead";
 
 /// How long a connection may take: a host that answers at all does so at once.
@@ -66,7 +66,7 @@ impl Reporter {
         let others = contacts.peers.iter().filter(|peer| **peer != contacts.own);
         let mut asked: FuturesUnordered<_> =
             others.map(|peer| self.tell(process, peer, &contacts.secret)).collect();
-        let mut why = "there is no other member".to_owned();
+        let mut why = "the cluster has no other node".to_owned();
         while let Some(told) = asked.next().await {
             match told {
                 Ok(()) => return Ok(()),
@@ -85,14 +85,14 @@ impl Reporter {
         let answer = self.http.send(report).await;
         let answer = answer.map_err(|error| format!("{peer}: {}", error.cause()))?;
         if answer.status() != StatusCode::OK {
-            return Err(format!("{peer} answers {}", answer.status()));
+            return Err(format!("{peer} returned {}", answer.status()));
         }
         let said: serde_json::Value =
             answer.json().await.map_err(|error| format!("{peer}: {error}"))?;
         match said["sessions"].is_u64() {
             true => Ok(()),
             // Something else has that port: nothing was committed.
-            false => Err(format!("{peer} is no node of the group")),
+            false => Err(format!("{peer} is not a cluster node")),
         }
     }
 }

@@ -180,7 +180,7 @@ async fn e6_a_stopped_child_is_killed_where_asked_for() {
     bench.started().await;
     loop {
         match bench.next().await {
-            Event::Hangs { why, .. } => assert_eq!(why, "it is stopped"),
+            Event::Hangs { why, .. } => assert_eq!(why, "suspended"),
             Event::Ended { status, .. } => {
                 assert_eq!(std::os::unix::process::ExitStatusExt::signal(&status), Some(9));
                 break;
@@ -252,7 +252,7 @@ async fn e6_a_silent_child_is_killed_where_asked_for() {
     bench.started().await;
     loop {
         match bench.next().await {
-            Event::Hangs { why, .. } => assert_eq!(why, "it is silent"),
+            Event::Hangs { why, .. } => assert_eq!(why, "no heartbeat"),
             Event::Ended { status, .. } => {
                 assert_eq!(std::os::unix::process::ExitStatusExt::signal(&status), Some(9));
                 break;

@@ -66,7 +66,7 @@ impl Made {
             assert!(figure["unit"].is_string());
         }
         assert!(self.picture.starts_with("<svg") && self.picture.contains("<circle"));
-        assert!(self.table.contains("lost 0, doubled 0, out of order 0"), "{}", self.table);
+        assert!(self.table.contains("lost 0, duplicated 0, out of order 0"), "{}", self.table);
     }
 }
 
@@ -190,9 +190,9 @@ async fn l6_a_webhook_is_measured_while_its_handlers_sleep() {
 #[test]
 fn l6_what_cannot_be_measured_is_refused_and_help_says_each_mode() {
     for (arguments, part) in [
-        (["--mode", "vanished-host", "--net", "loopback"], "leave --net out"),
+        (["--mode", "vanished-host", "--net", "loopback"], "remove --net"),
         (["--mode", "freeze", "--kill", "pair"], "--nodes 5"),
-        (["--nodes", "4", "--kill", "holder"], "3 or of 5"),
+        (["--nodes", "4", "--kill", "holder"], "use 3 or 5"),
     ] {
         let mut all = vec!["bench", "failover"];
         all.extend(arguments);

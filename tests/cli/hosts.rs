@@ -40,7 +40,7 @@ fn settings_are_taken(settings: &[(String, String)], verb: &[&str]) {
     command.env("BOTMESH_SECRET_FILE", secret.path());
     command.env("BOTMESH_CLUSTER", free_address().to_string());
     let (code, said) = failure(&command.output().unwrap());
-    assert!(code == 5 && said.contains("no answer"), "{settings:?}: {code} {said}");
+    assert!(code == 5 && said.contains("no response"), "{settings:?}: {code} {said}");
 }
 
 /// System calls that a unit allows: groups it names, less those with `~`.

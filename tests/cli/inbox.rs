@@ -32,7 +32,7 @@ async fn report_p4_the_same_id_in_two_chats_is_answered_in_both() {
 fn deaths(up: &mut Up) -> usize {
     let more: Vec<String> = up.lines.try_iter().collect();
     up.printed.extend(more);
-    up.printed.iter().filter(|line| line.contains(" ended (signal: 6")).count()
+    up.printed.iter().filter(|line| line.contains(" exited (signal: 6")).count()
 }
 
 /// A message whose handling ends the process, at default settings. Others are being handled in the same

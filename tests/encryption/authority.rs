@@ -92,7 +92,7 @@ async fn k5_certificates_of_ones_own_are_read_again_while_a_node_runs() {
     assert!(code == 6 && said.contains("another authority"), "{said}");
     // What cannot be used changes nothing, and is told once.
     node.believe(&[&new]);
-    let told = || cluster.nodes[0].printed().matches("goes on with the secret").count();
+    let told = || cluster.nodes[0].printed().matches("still using the previous ones").count();
     wait_until("a word about the certificate", async || told() == 1).await;
     assert!(cluster.nodes[0].printed().contains("no certificate in `tls_ca` has signed it"));
     new.certify(&node, 2090);

@@ -65,7 +65,7 @@ async fn l7_a_backup_becomes_a_new_group_that_goes_on_where_it_was() {
     assert!(said.starts_with('{') && said.contains("\"cluster_id\""), "{said}");
     assert_eq!(std::fs::read_dir(other.join("blobs/p-demo")).unwrap().count(), 1, "the picture");
     let (code, said) = restore(&file).await;
-    assert!(code == 0 && said.contains("first member of the new group"), "{said}");
+    assert!(code == 0 && said.contains("first node of the new cluster"), "{said}");
     let (code, said) = restore(&file).await;
     assert!(code == 2 && said.contains("is not empty"), "{said}");
 
@@ -105,11 +105,11 @@ async fn l7_a_member_that_is_left_over_becomes_a_group_and_not_while_the_others_
     // Once they have another leader.
     assert_eq!(says(&demo, 1, "m2", "tea").await, "How many?");
     let (code, said) = ask(&agreed).await;
-    assert!(code == 6 && said.contains("the group lives"), "{code} {said}");
+    assert!(code == 6 && said.contains("the cluster is still running"), "{code} {said}");
     let other = cluster.root().join("other").display().to_string();
     std::fs::write(&other, "x".repeat(32)).unwrap();
     let (code, said) = ask(&[&recover[..7], &["--secret-file", &other, "--yes"]].concat()).await;
-    assert!(code == 6 && said.contains("the group may live"), "{code} {said}");
+    assert!(code == 6 && said.contains("the cluster may still be running"), "{code} {said}");
     cluster.restart(0).await;
     cluster.wait_settled().await;
 

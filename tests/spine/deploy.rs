@@ -83,7 +83,7 @@ async fn l7_a_drained_node_hands_on_what_it_does_and_works_as_ever_when_that_is_
     assert!(code == 6 && said.contains("already drained"), "{code} {said}");
 
     let (code, said, _) = ask(cluster, other, &["drain", &name, "--undo"]).await;
-    assert!(code == 0 && said.contains("works as ever"), "{said}");
+    assert!(code == 0 && said.contains("back in service"), "{said}");
     assert!(cluster.is_ready(drained).await);
     assert_eq!(demo.post_once(drained, "m2", "bob", "hi").await, Some(false));
     assert_eq!(demo.answer_to(drained, "m2", "bob", 10 * SECOND).await.text, "echo: hi");
@@ -220,7 +220,7 @@ async fn l3_a_snapshot_is_taken_at_once_and_its_size_is_said() {
     let sizes: Vec<u64> = files.map(|file| file.unwrap().metadata().unwrap().len()).collect();
     assert!(sizes.contains(&answer["bytes"].as_u64().unwrap()), "{said} {sizes:?}");
     let (code, said, _) = ask(&cluster, 1, &["snapshot"]).await;
-    assert!(code == 0 && said.contains("bytes, up to entry"), "{said}");
+    assert!(code == 0 && said.contains("bytes, up to log entry"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

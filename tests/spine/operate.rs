@@ -68,16 +68,16 @@ async fn l7_what_was_given_up_is_listed_and_sent_again_and_a_chat_shows_where_it
     assert_eq!(api.sent_to(7), [""; 0]);
     assert_eq!(operator.ask(1, &["dead", "retry", "no-such"]).await.0, 6);
     let (code, said) = operator.ask(1, &["dead", "retry", &id]).await;
-    assert!(code == 0 && said.contains("tried again"), "{said}");
+    assert!(code == 0 && said.contains("queued for retry"), "{said}");
     let until = Instant::now() + PATIENCE;
     while api.sent_to(7) != ["echo: hi"] {
         assert!(Instant::now() < until, "{:?}", api.sent_to(7));
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    operator.until(&["dead", "list"], "nothing was given up").await;
+    operator.until(&["dead", "list"], "no dead letters").await;
 
     api.says(8, "order");
-    let shown = operator.until(&["chat", "show", "telegram:8"], "waits in step").await;
+    let shown = operator.until(&["chat", "show", "telegram:8"], "waiting in step").await;
     assert!(shown.contains("telegram:8") && !shown.contains("What would you like"), "{shown}");
     let (_, all) = operator.ask(2, &["chat", "show", "telegram:8", "--all"]).await;
     let all: Value = serde_json::from_str(&all).unwrap();
@@ -117,22 +117,22 @@ async fn k1_with_two_bots_and_a_witness_any_one_may_die() {
 #[tokio::test(flavor = "multi_thread")]
 async fn l7_a_node_may_stop_only_while_the_others_are_a_majority() {
     let mut operator = Operator::start().await;
-    operator.until(&["can-stop", "n2"], "may stop").await;
+    operator.until(&["can-stop", "n2"], "can be stopped").await;
     let (code, looks) =
         operator.ask(0, &["top", "--times", "2", "--every", "100ms", "--json"]).await;
     let looks: Vec<Value> = looks.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(code == 0 && looks.len() == 2 && looks[1]["entries_per_s"].is_number(), "{looks:?}");
     let (code, found) = operator.ask(0, &["doctor"]).await;
     assert!(
-        code == 0 && found.contains("a synced write") && found.contains("n2 is reached"),
+        code == 0 && found.contains("a synced write") && found.contains("n2 is reachable"),
         "{found}"
     );
 
     operator.cluster.nodes[2].kill();
-    let said = operator.until(&["can-stop", "n2"], "may not stop").await;
+    let said = operator.until(&["can-stop", "n2"], "cannot be stopped").await;
     assert!(said.contains("2 of 3 voters"), "{said}");
     let (code, found) = operator.ask(0, &["doctor"]).await;
-    assert!(code == 1 && found.contains("n3 is not reached"), "{found}");
+    assert!(code == 1 && found.contains("n3 is unreachable"), "{found}");
     operator.cluster.restart(2).await;
     let (code, said) = operator.ask(0, &["can-stop", "n2", "--wait", "30s"]).await;
     assert_eq!(code, 0, "{said}");

@@ -13,17 +13,17 @@ use crate::cli::node_args::RunArgs;
 /// What `bench` measures.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Measurement {
-    /// From the death, the freeze, the cut or the stop of a replica to the next one acting
+    /// Measure how long failover takes after a replica crashes, freezes, is partitioned or stops
     Failover(FailoverArgs),
-    /// Whether a lease ends though its holder renews it, idle or with every processor busy
+    /// Check that renewed leases never expire, on an idle or a fully loaded machine
     Leases(LeasesArgs),
-    /// How soon a webhook is answered while handlers sleep
+    /// Measure webhook response time while handlers are slow
     Webhook(WebhookArgs),
-    /// What a turn and a message cost, and where the time of a commit goes
+    /// Measure the throughput and latency of turns and messages, and the phases of a commit
     Turns(TurnsArgs),
-    /// Memory, backup, restore, restart and join of a group that has met many chats
+    /// Measure memory use and backup, restore, restart and join times with many chats
     Size(SizeArgs),
-    /// One node of a measurement's group: `run`, with what is measured
+    /// Run one node of a benchmark cluster
     #[command(hide = true)]
     Member(Box<MemberArgs>),
 }
@@ -31,10 +31,10 @@ pub(crate) enum Measurement {
 /// Where figures go.
 #[derive(Debug, Args)]
 pub(crate) struct OutputArgs {
-    /// Where to write the figures as JSON
+    /// Write the results to this file as JSON
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Where to draw the samples, as SVG
+    /// Write a plot of the samples to this file as SVG
     #[arg(long, value_name = "FILE")]
     pub(crate) plot: Option<PathBuf>,
 }
@@ -42,29 +42,29 @@ pub(crate) struct OutputArgs {
 /// `bench failover`.
 #[derive(Debug, Args)]
 pub(crate) struct FailoverArgs {
-    /// How many times
+    /// Number of failovers
     #[arg(long, default_value_t = 60, value_name = "N")]
     pub(crate) runs: usize,
-    /// Whom to strike
+    /// Which replica fails
     #[arg(long, value_enum, default_value = "both")]
     pub(crate) kill: Kill,
-    /// How a replica goes, and whether a supervisor tells of it
+    /// How the replica fails, and whether a supervisor reports it
     #[arg(long, value_enum, default_value = "supervised")]
     pub(crate) mode: Mode,
-    /// Of how many nodes, 3 or 5
+    /// Number of nodes: 3 or 5
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = nodes_of_a_bench)]
     pub(crate) nodes: usize,
-    /// Where the nodes are: on loopback, or each in a network namespace of its own (needs root). The
-    /// modes that drop packets need namespaces and take them by themselves
+    /// Network to run the nodes on [default: namespaces for modes that drop packets, otherwise
+    /// loopback]
     #[arg(long, value_enum, value_name = "NET")]
     pub(crate) net: Option<Net>,
-    /// What else the group has to do meanwhile
+    /// Background load during the measurement
     #[arg(long, value_enum, default_value = "none")]
     pub(crate) load: Spread,
-    /// Messages a second of that load
+    /// Messages per second of background load
     #[arg(long, default_value_t = 20, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) rate: u32,
-    /// The lease of the replicas; a minute where a death is told of, a second where the lease decides
+    /// Lease duration of the replicas [default: 1s if failover waits for the lease, otherwise 1m]
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(crate) lease: Option<Duration>,
     #[command(flatten)]
@@ -74,16 +74,16 @@ pub(crate) struct FailoverArgs {
 /// `bench leases`.
 #[derive(Debug, Args)]
 pub(crate) struct LeasesArgs {
-    /// For how long
+    /// Duration in minutes
     #[arg(long, default_value_t = 10.0, value_name = "N", value_parser = minutes)]
     pub(crate) minutes: f64,
-    /// Spin on every processor meanwhile
+    /// Keep every CPU busy during the measurement
     #[arg(long)]
     pub(crate) busy: bool,
-    /// The lease that is held
+    /// Lease duration
     #[arg(long, default_value = "15s", value_name = "TIME", value_parser = time)]
     pub(crate) lease: Duration,
-    /// Turns held by each of the three sessions that are opened over HTTP
+    /// Number of turns held by each of the three HTTP sessions
     #[arg(long, default_value_t = 100, value_name = "N")]
     pub(crate) turns: usize,
     #[command(flatten)]
@@ -93,16 +93,16 @@ pub(crate) struct LeasesArgs {
 /// `bench webhook`.
 #[derive(Debug, Args)]
 pub(crate) struct WebhookArgs {
-    /// Messages a second, over all three nodes
+    /// Messages per second, across all three nodes
     #[arg(long, default_value_t = 500, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) rate: u32,
-    /// For how long
+    /// Duration in seconds
     #[arg(long, default_value_t = 20, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3_600))]
     pub(crate) seconds: u32,
     /// How long each handler sleeps
     #[arg(long, default_value = "1s", value_name = "TIME", value_parser = time)]
     pub(crate) sleep: Duration,
-    /// How messages of a chat go to the nodes
+    /// How a chat's messages are distributed across the nodes
     #[arg(long, value_enum, default_value = "affine")]
     pub(crate) load: Spread,
     #[command(flatten)]
@@ -112,16 +112,16 @@ pub(crate) struct WebhookArgs {
 /// `bench turns`. Where no part is named, all are measured.
 #[derive(Debug, Args)]
 pub(crate) struct TurnsArgs {
-    /// Turns taken beside a node, and the time line of a commit
+    /// Measure turns on an embedded node, and the phases of a commit [default: all three parts]
     #[arg(long)]
     pub(crate) turns: bool,
-    /// Turns taken from outside: over one connection, and over the JSON API
+    /// Measure turns from a remote client, over one connection and over the JSON API
     #[arg(long)]
     pub(crate) connection: bool,
-    /// Messages through a bot
+    /// Measure messages through a bot
     #[arg(long)]
     pub(crate) messages: bool,
-    /// For how long each figure is measured
+    /// Duration of each measurement in seconds
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=50))]
     pub(crate) seconds: u32,
     #[command(flatten)]
@@ -131,16 +131,16 @@ pub(crate) struct TurnsArgs {
 /// `bench size`.
 #[derive(Debug, Args)]
 pub(crate) struct SizeArgs {
-    /// How many chats; four nodes hold them in this machine's memory
+    /// Number of chats; four nodes hold them in this machine's memory
     #[arg(long, default_value_t = 100_000, value_name = "N")]
     pub(crate) chats: u32,
     /// Leave each chat waiting in a conversation of a persistent flow
     #[arg(long)]
     pub(crate) conversations: bool,
-    /// Unload a conversation whose chat has been silent for so long
+    /// Unload a conversation after its chat has been idle for this long
     #[arg(long, value_name = "TIME", value_parser = time, requires = "conversations")]
     pub(crate) unload_after: Option<Duration>,
-    /// For how long each rate and latency is measured
+    /// Duration of each rate and latency measurement in seconds
     #[arg(long, default_value_t = 10, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3_600))]
     pub(crate) seconds: u32,
     #[command(flatten)]
@@ -150,7 +150,7 @@ pub(crate) struct SizeArgs {
 /// `bench member`.
 #[derive(Debug, Args)]
 pub(crate) struct MemberArgs {
-    /// Where the exclusive transport polls
+    /// URL that the exclusive provider polls
     #[arg(long, value_name = "URL")]
     pub(crate) poll: Option<String>,
     /// How long each handler sleeps
@@ -165,17 +165,18 @@ fn nodes_of_a_bench(text: &str) -> Result<usize, String> {
     match text {
         "3" => Ok(3),
         "5" => Ok(5),
-        _ => Err("a group of 3 or of 5 is measured".to_owned()),
+        _ => Err("use 3 or 5".to_owned()),
     }
 }
 
 fn time(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text).map_err(|error| format!("{error}; write 500ms or 15s"))
+    humantime::parse_duration(text)
+        .map_err(|error| format!("{error}; use a duration such as 500ms or 15s"))
 }
 
 fn minutes(text: &str) -> Result<f64, String> {
     match text.parse() {
         Ok(minutes) if (0.01..=100_000.0).contains(&minutes) => Ok(minutes),
-        _ => Err("a number of minutes, 0.01 at the least".to_owned()),
+        _ => Err("use a number of minutes from 0.01 to 100000".to_owned()),
     }
 }

@@ -146,7 +146,7 @@ impl Bench {
             Blow::Pair => vec![other, leader],
             Blow::Transport | Blow::Leads => {
                 let polls = self.view.polls;
-                vec![polls.ok_or_else(|| Failure::Other("nobody polls".to_owned()))?]
+                vec![polls.ok_or_else(|| Failure::Other("no replica is polling".to_owned()))?]
             }
         })
     }
@@ -181,14 +181,14 @@ impl Bench {
             let reply = self.sink.reply(&message, PATIENCE, |_| true).await;
             let reply = reply.ok_or_else(|| {
                 let words = self.group.last_words();
-                Failure::Other(format!("the reply to {message} did not come\n{words}"))
+                Failure::Other(format!("the reply to {message} did not arrive\n{words}"))
             })?;
             if reply.node == node {
                 return Ok(message);
             }
             self.sink.let_go();
         }
-        Err(Failure::Other(format!("n{} answers none of its messages itself", node + 1)))
+        Err(Failure::Other(format!("n{} did not process any of its own messages", node + 1)))
     }
 
     /// One blow that leaves a reply unsent.

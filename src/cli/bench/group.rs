@@ -55,7 +55,7 @@ impl Member {
         let file = self.dir.join("pid");
         let pid = fs::read_to_string(&file).ok().and_then(|text| text.trim().parse().ok());
         pid.and_then(Pid::from_raw)
-            .ok_or_else(|| Failure::Other(format!("{} names no process", file.display())))
+            .ok_or_else(|| Failure::Other(format!("{} does not contain a pid", file.display())))
     }
 }
 
@@ -109,13 +109,13 @@ impl Group {
     ) -> Result<Self, Failure> {
         let root = std::env::temp_dir().join(format!("botmesh-bench-{}", ProcessToken::random()));
         permissions::create_dir_all(&root)
-            .map_err(|error| other("cannot make a directory", error))?;
+            .map_err(|error| other("cannot create a directory", error))?;
         let secret = Secret::random();
         // The nodes go by their own setting, which BOTMESH_TLS may say.
         let tls = Tls::of_secrets(Mode::Prefer, &[secret.reveal()], &[]);
-        let tls = tls.map_err(|error| other("no certificates", error))?;
+        let tls = tls.map_err(|error| other("cannot create certificates", error))?;
         permissions::write(&root.join("secret"), secret.reveal())
-            .map_err(|error| other("the secret", error))?;
+            .map_err(|error| other("cannot write the cluster secret", error))?;
         let clusters: Vec<_> = (0..setup.nodes).map(|node| network.listener(node, 101)).collect();
         let publics: Vec<_> = (0..setup.nodes).map(|node| network.listener(node, 1)).collect();
         let doors = Doors::new(&publics)?;
@@ -253,7 +253,7 @@ impl Group {
                 return Ok(views.swap_remove(0));
             }
             if Instant::now() >= until {
-                let why = format!("the group does not come up\n{}", self.last_words());
+                let why = format!("the cluster did not start\n{}", self.last_words());
                 return Err(Failure::Other(why));
             }
             tokio::time::sleep(LOOK).await;
@@ -269,7 +269,7 @@ impl Group {
                 return Ok(view);
             }
             if Instant::now() >= until {
-                return Err(Failure::Other(format!("{} does not get to lead", name(node))));
+                return Err(Failure::Other(format!("{} did not become the leader", name(node))));
             }
             let client = &self.members[node].client;
             let id = client.status().await?.0.node_id;
@@ -322,7 +322,7 @@ impl Group {
                     nodes.iter().map(|node| self.members[*node].pid()).collect::<Result<_, _>>()?;
                 for pid in pids {
                     kill_process(pid, signal)
-                        .map_err(|error| other("cannot strike a node", error))?;
+                        .map_err(|error| other("cannot signal a node", error))?;
                 }
                 Ok(())
             }
@@ -336,7 +336,7 @@ impl Group {
         // Unwatched, it is this process's child, and has to be waited for.
         while !self.ended(node) && test_kill_process(pid).is_ok() {
             if Instant::now() >= until {
-                return Err(Failure::Other(format!("{} does not end", name(node))));
+                return Err(Failure::Other(format!("{} did not exit", name(node))));
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -368,7 +368,7 @@ impl Group {
         let until = Instant::now() + PATIENCE;
         while !self.ended(node) {
             if Instant::now() >= until {
-                let why = format!("{} does not end\n{}", name(node), self.last_words());
+                let why = format!("{} did not exit\n{}", name(node), self.last_words());
                 return Err(Failure::Other(why));
             }
             tokio::time::sleep(LOOK).await;

@@ -58,7 +58,8 @@ pub(crate) async fn run(program: &Path, args: &LeasesArgs) -> Result<Report, Fai
     let (mut renewals, mut counts) = (Vec::new(), Counts::default());
     counts.expired += bots_ended;
     while let Some(ended) = renewing.join_next().await {
-        let holder = ended.map_err(|error| Failure::Other(format!("a holder: {error}")))??;
+        let holder =
+            ended.map_err(|error| Failure::Other(format!("a lease holder failed: {error}")))??;
         counts.lost += holder.lost_turns().await?;
         counts.expired += holder.counts.expired;
         counts.late += holder.counts.late;
@@ -76,7 +77,7 @@ pub(crate) async fn run(program: &Path, args: &LeasesArgs) -> Result<Report, Fai
     report.add("turns held", "1", vec![(3 * turns) as f64 - counts.lost as f64]);
     report.checked(Checks { lost: counts.lost, ..Checks::default() });
     if counts.expired > 0 {
-        report.failed(format!("{} leases ended though they were renewed", counts.expired));
+        report.failed(format!("{} leases expired although they were renewed", counts.expired));
     }
     group.stop().await;
     Ok(report)
@@ -184,7 +185,7 @@ impl Holder {
         let answer = opened.as_ref().filter(|(status, _)| *status == StatusCode::CREATED);
         let granted = answer
             .and_then(|(_, body)| Some((body["session"].as_u64()?, body["lease_ms"].as_u64()?)));
-        let (session, lease) = granted.ok_or_else(|| refused("no session", &opened))?;
+        let (session, lease) = granted.ok_or_else(|| refused("cannot open a session", &opened))?;
         let lease = Duration::from_millis(lease);
         let mut held = Vec::new();
         for turn in 0..turns {
@@ -196,7 +197,7 @@ impl Holder {
                 .as_ref()
                 .filter(|(status, _)| *status == StatusCode::OK)
                 .and_then(|(_, body)| Some((body["ticket"].as_u64()?, body["fence"].as_u64()?)));
-            held.push(numbers.ok_or_else(|| refused("no turn", &granted))?);
+            held.push(numbers.ok_or_else(|| refused("cannot acquire a turn", &granted))?);
         }
         let (api, counts) = (api.clone(), Counts::default());
         let renewals = Vec::new();
@@ -228,7 +229,7 @@ impl Holder {
                     return Ok(self);
                 }
                 other => {
-                    let why = format!("n{}: no renewal: {other:?}", self.node + 1);
+                    let why = format!("n{}: cannot renew the lease: {other:?}", self.node + 1);
                     return Err(Failure::Other(why));
                 }
             }
@@ -242,8 +243,8 @@ impl Holder {
             let path = format!("turns/{ticket}");
             let asked = (Method::GET, path.as_str(), None, "");
             let answer = self.api.ask(self.node, asked, PATIENCE).await;
-            let (_, body) =
-                answer.ok_or_else(|| Failure::Other(format!("nobody tells of ticket {ticket}")))?;
+            let (_, body) = answer
+                .ok_or_else(|| Failure::Other(format!("no node responded for ticket {ticket}")))?;
             let held = body["granted"] == true && body["fence"] == *fence;
             lost += u64::from(!held);
         }

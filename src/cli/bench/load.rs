@@ -24,11 +24,11 @@ const AGAIN: Duration = Duration::from_millis(1);
 /// How the messages of a chat go to the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Spread {
-    /// There are none.
+    /// No messages.
     None,
-    /// All to one node, while that takes them.
+    /// All messages of a chat go to one node while it is available.
     Affine,
-    /// To all nodes in turn.
+    /// Messages go to each node in turn.
     RoundRobin,
 }
 
@@ -55,7 +55,7 @@ impl Doors {
         let no_redirect = reqwest::redirect::Policy::none();
         let http = reqwest::Client::builder().no_proxy().redirect(no_redirect).build();
         let http =
-            http.map_err(|error| Failure::Other(format!("cannot make an HTTP client: {error}")))?;
+            http.map_err(|error| Failure::Other(format!("cannot create an HTTP client: {error}")))?;
         let urls = public.iter().map(|address| format!("http://{address}/webhooks/demo")).collect();
         Ok(Self { http, urls, attempt: ATTEMPT })
     }
@@ -76,19 +76,19 @@ impl Doors {
     ) -> Result<Duration, Failure> {
         let body = serde_json::json!({ "id": id, "chat": chat, "text": "hello" });
         let began = Instant::now();
-        let mut why = "nobody was asked".to_owned();
+        let mut why = "no request was sent".to_owned();
         while began.elapsed() < PATIENCE {
             for &node in nodes {
                 let asked = self.http.post(&self.urls[node]).json(&body).timeout(self.attempt);
                 why = match asked.send().await {
                     Ok(answer) if answer.status().is_success() => return Ok(began.elapsed()),
-                    Ok(answer) => format!("n{} answers {}", node + 1, answer.status()),
+                    Ok(answer) => format!("n{} returned {}", node + 1, answer.status()),
                     Err(error) => format!("n{}: {}", node + 1, error.without_url()),
                 };
             }
             tokio::time::sleep(AGAIN).await;
         }
-        Err(Failure::Other(format!("nobody takes a message: {why}")))
+        Err(Failure::Other(format!("no node accepted the message: {why}")))
     }
 }
 
@@ -123,7 +123,8 @@ impl Load {
         self.stop.send_replace(true);
         let mut answers = Vec::new();
         while let Some(ended) = self.users.join_next().await {
-            let ended = ended.map_err(|error| Failure::Other(format!("a user: {error}")))?;
+            let ended = ended
+                .map_err(|error| Failure::Other(format!("a simulated user failed: {error}")))?;
             answers.extend(ended?);
         }
         Ok(answers)

@@ -75,7 +75,7 @@ impl Poller {
         let no_redirect = reqwest::redirect::Policy::none();
         let http = reqwest::Client::builder().no_proxy().redirect(no_redirect).build();
         let http =
-            http.map_err(|error| Failure::Other(format!("cannot make a client: {error}")))?;
+            http.map_err(|error| Failure::Other(format!("cannot create an HTTP client: {error}")))?;
         Ok(Self { url: url.to_owned(), http, replies })
     }
 

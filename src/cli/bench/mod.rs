@@ -68,7 +68,7 @@ fn as_a_node(
 
 fn program() -> Result<PathBuf, Failure> {
     std::env::current_exe()
-        .map_err(|error| Failure::Other(format!("cannot find this program's file: {error}")))
+        .map_err(|error| Failure::Other(format!("cannot find this program's executable: {error}")))
 }
 
 /// Measures and writes the documents; the table.
@@ -93,7 +93,10 @@ async fn measure(
 }
 
 async fn interrupted() -> Failure {
-    let caught = |kind| signal(kind).map_err(|error| Failure::Other(format!("signals: {error}")));
+    let caught = |kind| {
+        signal(kind)
+            .map_err(|error| Failure::Other(format!("cannot install signal handlers: {error}")))
+    };
     let (mut interrupt, mut terminate) =
         match (caught(SignalKind::interrupt()), caught(SignalKind::terminate())) {
             (Ok(interrupt), Ok(terminate)) => (interrupt, terminate),

@@ -10,20 +10,20 @@ use crate::cli::failure::Failure;
 /// Whom to strike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kill {
-    /// A holder that does not lead the Raft group.
+    /// The replica that holds a chat, on a Raft follower.
     Holder,
-    /// A holder that leads it.
+    /// The replica that holds a chat, on the Raft leader.
     Leader,
-    /// The two in turn.
+    /// Alternate between `holder` and `leader`.
     Both,
-    /// The replica that leads an exclusive transport, until another one polls.
+    /// The replica that polls an exclusive provider; measures until another replica polls.
     Transport,
-    /// A holder and the leader at one instant. Of three nodes the leader is started again at once: one
-    /// alone decides nothing.
+    /// A holder and the leader at the same time. With three nodes, the leader is restarted
+    /// immediately to restore the quorum.
     Pair,
-    /// The replica that leads the exclusive transport and the Raft group, which is handed to it first.
+    /// The replica that both polls the exclusive provider and is the Raft leader.
     Leads,
-    /// All of these in turn.
+    /// Each of the above in turn.
     All,
 }
 
@@ -69,8 +69,8 @@ impl Kill {
             Self::Leads => Ok(vec![Blow::Leads]),
             Self::Pair if pairs => Ok(vec![Blow::Pair]),
             Self::Pair => Err(Failure::Usage(format!(
-                "--kill pair --mode {}: of three nodes the one that is left decides nothing; \
-                 measure it with --nodes 5",
+                "--kill pair --mode {}: the one remaining node of three has no quorum; use \
+                 --nodes 5",
                 mode.name()
             ))),
             Self::All => {
@@ -85,20 +85,20 @@ impl Kill {
 /// How a replica goes, and who watches it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Mode {
-    /// Killed under a supervisor that reports its death; the lease is a minute.
+    /// SIGKILL under a supervisor that reports the exit.
     Supervised,
-    /// Killed, and nobody knows: its lease of a second decides.
+    /// SIGKILL without a supervisor; failover waits for the lease to expire.
     Unsupervised,
-    /// Stopped (SIGSTOP) under a supervisor with `--hang-kill 1s`.
+    /// SIGSTOP under a supervisor with `--hang-timeout 1s`.
     Freeze,
-    /// Asked to stop (SIGTERM).
+    /// SIGTERM, followed by a graceful shutdown.
     Graceful,
-    /// What it says to the other nodes is dropped; it hears them, and its provider hears it. Its lease
-    /// of a second decides. Needs namespaces.
+    /// Packets from the replica to other nodes are dropped; failover waits for the lease to expire.
+    /// Needs network namespaces.
     #[value(alias = "cut")]
     OneWayCut,
-    /// All its packets are dropped, both ways, and nothing is refused. Its lease of a second decides.
-    /// Needs namespaces.
+    /// All packets to and from the replica are dropped, as if its server were lost; failover waits for
+    /// the lease to expire. Needs network namespaces.
     #[value(alias = "vanished")]
     VanishedHost,
 }
@@ -128,7 +128,7 @@ impl Mode {
     pub(crate) fn net(self, asked: Option<Net>) -> Result<Net, Failure> {
         match (self.blow(), asked) {
             (Strike::Partition(_), Some(Net::Loopback)) => Err(Failure::Usage(format!(
-                "--mode {}: no packets are dropped on loopback; leave --net out",
+                "--mode {} drops packets, which is impossible on loopback; remove --net",
                 self.name()
             ))),
             (Strike::Partition(_), _) => Ok(Net::Namespaces),

@@ -26,9 +26,9 @@ use crate::config::HostPort;
 /// Where the nodes are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Net {
-    /// On 127.0.0.1.
+    /// All nodes on 127.0.0.1.
     Loopback,
-    /// Each in a network namespace of its own.
+    /// Each node in a separate network namespace. Needs root.
     Namespaces,
 }
 
@@ -103,7 +103,7 @@ impl Network {
         how: Partition,
     ) -> Result<(), Failure> {
         match self {
-            Self::Loopback => Err(Failure::Other("loopback cannot be cut".to_owned())),
+            Self::Loopback => Err(Failure::Other("loopback cannot be partitioned".to_owned())),
             Self::Namespaces(spaces) => spaces.partition(nodes, of, how),
         }
     }
@@ -158,7 +158,7 @@ impl Namespaces {
         let spaces = Self { name, nodes, subnet: random.random_range(1..255) };
         spaces.make().map_err(|why| {
             Failure::Forbidden(format!(
-                "this machine makes no network namespaces (they need root and iproute2): {why}"
+                "cannot create network namespaces (this needs root and iproute2): {why}"
             ))
         })?;
         Ok(spaces)
@@ -249,7 +249,7 @@ impl Namespaces {
             }
         }
         let cut = ip(Some(&self.router()), &rules);
-        cut.map_err(|why| Failure::Forbidden(format!("this machine drops no packets: {why}")))
+        cut.map_err(|why| Failure::Forbidden(format!("cannot drop packets on this machine: {why}")))
     }
 
     fn heal(&self) -> Result<(), Failure> {
@@ -264,7 +264,7 @@ impl Namespaces {
             let all = format!("rule del pref {RULE}\n").repeat(count);
             ip(Some(&router), &all)
         });
-        healed.map_err(|why| Failure::Other(format!("the network does not heal: {why}")))
+        healed.map_err(|why| Failure::Other(format!("cannot remove the partition: {why}")))
     }
 }
 

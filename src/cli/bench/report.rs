@@ -67,13 +67,13 @@ impl Report {
     /// What went wrong, in words.
     pub(crate) fn fault(&self) -> Option<String> {
         let bad = self.checks != Checks::default();
-        let broken = bad.then(|| "a message was lost, doubled or came out of order".to_owned());
+        let broken = bad.then(|| "a message was lost, duplicated or reordered".to_owned());
         self.failed.clone().or(broken)
     }
 
     /// The table for people.
     pub(crate) fn table(&self) -> String {
-        let head = ["figure", "n", "p50", "p95", "p99", "max", "unit"].map(str::to_owned);
+        let head = ["metric", "n", "p50", "p95", "p99", "max", "unit"].map(str::to_owned);
         let rows = self.figures.iter().map(|figure| {
             let at = |part| match figure.at(part) {
                 small if small < 10.0 => format!("{small:.2}"),
@@ -91,14 +91,14 @@ impl Report {
             text.push_str(&row);
         }
         let Checks { lost, doubled, out_of_order } = self.checks;
-        text + &format!("lost {lost}, doubled {doubled}, out of order {out_of_order}\n")
+        text + &format!("lost {lost}, duplicated {doubled}, out of order {out_of_order}\n")
     }
 
     /// The picture.
     pub(crate) fn svg(&self) -> String {
         let Checks { lost, doubled, out_of_order } = self.checks;
         let title = format!(
-            "{}: {} runs, lost {lost}, doubled {doubled}, out of order {out_of_order}",
+            "{}: {} runs, lost {lost}, duplicated {doubled}, out of order {out_of_order}",
             self.command, self.runs
         );
         plot::svg(&title, &self.figures)

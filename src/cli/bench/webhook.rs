@@ -25,7 +25,9 @@ const LEASE: Duration = Duration::from_secs(15);
 pub(crate) async fn run(program: &Path, args: &WebhookArgs) -> Result<Report, Failure> {
     let WebhookArgs { rate, seconds, sleep, load: spread, .. } = *args;
     if spread == Spread::None {
-        return Err(Failure::Usage("--load none: then there is nothing to answer".to_owned()));
+        return Err(Failure::Usage(
+            "--load none sends no messages; use affine or round-robin".to_owned(),
+        ));
     }
     let network = Network::open(Net::Loopback, 3)?;
     let sink = Sink::open(&network).await?;

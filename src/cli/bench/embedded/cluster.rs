@@ -152,7 +152,7 @@ impl Cluster {
         while !client.is_ready().await {
             if self.others[index].child.try_wait()?.is_some() || Instant::now() >= until {
                 let logged = fs::read_to_string(log_path)?;
-                return Err(format!("{name} does not come up\n{logged}").into());
+                return Err(format!("{name} did not start\n{logged}").into());
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -233,7 +233,7 @@ impl Cluster {
         }
         let logs = ["n2.log", "n3.log"]
             .map(|log| fs::read_to_string(self.dir().join(log)).unwrap_or_default());
-        Err(format!("the group did not settle: {:?}\n{}", self.node.status(), logs.join("\n"))
+        Err(format!("the cluster did not stabilize: {:?}\n{}", self.node.status(), logs.join("\n"))
             .into())
     }
 

@@ -158,7 +158,7 @@ pub(crate) async fn through_bot(
     let (took, cpu) =
         tokio::try_join!(try_join_all(workers), CpuTime::under_load(cluster, length))?;
     bot.stop().await?;
-    let meter = Arc::into_inner(meter).ok_or("a worker is still there")?;
+    let meter = Arc::into_inner(meter).ok_or("a worker is still running")?;
     // An answer of another message, or none, has ended the run with an error.
     let checks = Checks::default();
     let many = Many { per_second: meter.per_second(), grants: took.concat(), checks };

@@ -61,8 +61,8 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &SizeArgs) -> Result<Re
 
     let room = Arc::new(Semaphore::new(UNDER_WAY as usize));
     let bot = start_bot(&cluster, args, room.clone()).await?;
-    report.add("fill", "s", timed("chats talk", fill(&bot, &room, chats)).await?);
-    with_progress(|| "save points".to_owned(), cluster.saved()).await;
+    report.add("fill", "s", timed("filling the chats", fill(&bot, &room, chats)).await?);
+    with_progress(|| "writing the state to disk".to_owned(), cluster.saved()).await;
     report.add("rss_with_bot", "MiB", vec![process::resident_mib(std::process::id())?]);
     report.add("conversations_in_memory", "1", vec![bot.chats_in_memory() as f64]);
     bot.stop().await?;
