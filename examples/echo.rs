@@ -1,4 +1,4 @@
-//! The smallest bot: one process, in memory, no port. It answers three lines and ends.
+//! A minimal bot that runs in one process, in memory. It replies to three scripted messages and exits.
 //!
 //! `cargo run -p examples --example echo`
 

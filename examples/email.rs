@@ -1,4 +1,4 @@
-//! A bot by email: one replica reads the inbox by IMAP, all answer by SMTP.
+//! An email bot. One replica reads the inbox over IMAP, and replies are sent over SMTP.
 //!
 //! ```sh
 //! export EMAIL_ADDRESS=shop@example.org
@@ -7,7 +7,7 @@
 //! cargo run -p examples --example email -- up
 //! ```
 //!
-//! It answers what arrives from its first start on; what is in the inbox already stays as it is.
+//! The bot replies to email that arrives after its first start, and ignores older email in the inbox.
 
 use std::process::ExitCode;
 
@@ -15,9 +15,11 @@ use botmesh::bot::{BotBuilder, Route};
 use botmesh::provider::email::{Email, Server};
 
 fn bot(builder: BotBuilder) -> BotBuilder {
-    let email = Email::new("email", variable("EMAIL_ADDRESS")).expect("EMAIL_ADDRESS");
-    let imap = server(&variable("EMAIL_IMAP")).expect("EMAIL_IMAP is tls://USER:PASSWORD@HOST:993");
-    let smtp = server(&variable("EMAIL_SMTP")).expect("EMAIL_SMTP is tls://USER:PASSWORD@HOST:465");
+    let email = Email::new("email", variable("EMAIL_ADDRESS")).expect("invalid EMAIL_ADDRESS");
+    let imap =
+        server(&variable("EMAIL_IMAP")).expect("EMAIL_IMAP must be tls://USER:PASSWORD@HOST:993");
+    let smtp =
+        server(&variable("EMAIL_SMTP")).expect("EMAIL_SMTP must be tls://USER:PASSWORD@HOST:465");
     builder.provider(email.imap(imap, "INBOX").smtp(smtp)).on(Route::Any, async |ctx| {
         let subject = ctx.message().extra["subject"].as_str().unwrap_or_default();
         let answer = format!("You wrote {:?} about {subject:?}.", ctx.text());
@@ -29,7 +31,7 @@ fn variable(name: &str) -> String {
     std::env::var(name).unwrap_or_else(|_| panic!("the variable {name} is not set"))
 }
 
-/// `tls://USER:PASSWORD@HOST:PORT`, `starttls://…`, or `plain://…` for a server on this machine.
+/// Parses `tls://USER:PASSWORD@HOST:PORT`, `starttls://…`, or `plain://…` for a server on this machine.
 fn server(url: &str) -> Option<Server> {
     let (security, rest) = url.split_once("://")?;
     let (login, address) = rest.rsplit_once('@').unwrap_or(("", rest));
@@ -48,5 +50,5 @@ fn server(url: &str) -> Option<Server> {
 }
 
 fn main() -> ExitCode {
-    botmesh::cli::main_with(bot)
+    botmesh::run(bot)
 }

@@ -1,6 +1,6 @@
-//! What becomes of conversations when their replica goes away: a flow is forwarded and continues, a
-//! conversation of one piece cannot be and its user is told, a timer of the dead replica stays
-//! silent. Two replicas share a hub and a clock that is moved by hand; no port, no disk.
+//! Shows what happens to conversations when their replica crashes. A flow resumes on the other replica. A
+//! single-function conversation cannot resume, so its user is notified. The crashed replica's timeout never fires.
+//! Both replicas run in this process, on an in-memory cluster with a manual clock.
 //!
 //! `cargo run -p examples --example handover`
 
@@ -19,7 +19,7 @@ const TRIP: FlowId<String> = FlowId::new("trip");
 async fn trip(at: At, c: &mut Convo<String>) -> Result<Next<At>> {
     match at {
         At::City => {
-            let city = c.ask("Which city?").within(Duration::from_secs(120)).await?;
+            let city = c.ask("Which city?").timeout(Duration::from_secs(120)).await?;
             let Some(city) = city else {
                 c.say("Another time, then.").await?;
                 return c.end();
@@ -51,8 +51,8 @@ async fn replica(
 ) -> Result<(Bot, MemoryCoordinator)> {
     let coordinator = MemoryCoordinator::new(hub, name);
     let handover = Handover {
-        flows: Flows::Forward,      // continue what can be stored
-        fallback: Fallback::Notify, // tell the user about the rest
+        flows: Flows::Forward,      // also resume flows that are not persistent
+        fallback: Fallback::Notify, // notify the user if a conversation cannot resume
         ..Handover::default()
     };
     let bot = Bot::builder()
@@ -63,7 +63,7 @@ async fn replica(
         .conversation(FEEDBACK, feedback)
         .on("trip", async |ctx| Ok(ctx.enter(TRIP, String::new()).await?))
         .on("feedback", async |ctx| Ok(ctx.enter(FEEDBACK, ()).await?))
-        .on(Route::Any, async |ctx| Ok(ctx.reply("Say `trip` or `feedback`.").await?))
+        .on(Route::Any, async |ctx| Ok(ctx.reply("Type `trip` or `feedback`.").await?))
         .build()
         .await?;
     bot.start().await?;
@@ -79,20 +79,20 @@ async fn say(user: &ScriptedUser, text: &str) {
 async fn main() -> Result {
     let clock = ManualClock::new();
     let hub = MemoryHub::with_clock(clock.clone());
-    // Two connections to one service.
+    // Two connections to the same mock platform.
     let at_first = ScriptedProvider::new("phone");
     let at_second = at_first.replica();
-    let (_dies, dies) = replica("first", &hub, &at_first).await?;
+    let (_first, coordinator) = replica("first", &hub, &at_first).await?;
     let (bot, _) = replica("second", &hub, &at_second).await?;
     let mut events = bot.events();
 
     say(&at_first.user("ann"), "trip").await;
     say(&at_first.user("bob"), "feedback").await;
     say(&at_first.user("bob"), "5").await;
-    println!("     (their replica dies, and its lease runs out)");
-    dies.crash();
+    println!("     (their replica crashes and its lease expires)");
+    coordinator.crash();
     for _ in 0..34 {
-        // In steps, so that the one that lives renews in between.
+        // Advance in small steps, so that the surviving replica can renew its lease.
         clock.advance(Duration::from_millis(500));
         tokio::time::sleep(Duration::from_millis(1)).await;
     }

@@ -1,4 +1,4 @@
-//! A Messenger page and an Instagram account in one bot: two providers, one set of handlers.
+//! One bot for a Messenger page and an Instagram account. The two providers share the same handlers.
 //!
 //! ```sh
 //! export META_APP_SECRET=… META_VERIFY_TOKEN=…
@@ -6,8 +6,8 @@
 //! cargo run -p examples --example messenger -- up
 //! ```
 //!
-//! Meta posts to `/webhooks/messenger` and `/webhooks/instagram` of the public listeners. `META_API`
-//! names another server than Meta's own.
+//! Meta posts events to `/webhooks/messenger` and `/webhooks/instagram` on the nodes' public listeners. Set
+//! `META_API` to use a different API server.
 
 use std::process::ExitCode;
 
@@ -27,7 +27,7 @@ fn bot(builder: BotBuilder) -> BotBuilder {
         instagram = instagram.base_url(&url);
     }
     builder.provider(messenger).provider(instagram).on(Route::Any, async |ctx| {
-        let answer = format!("{} heard: {}", ctx.chat().channel, ctx.text());
+        let answer = format!("{} received: {}", ctx.chat().channel, ctx.text());
         Ok(ctx.reply(answer).await?)
     })
 }
@@ -37,5 +37,5 @@ fn variable(name: &str) -> String {
 }
 
 fn main() -> ExitCode {
-    botmesh::cli::main_with(bot)
+    botmesh::run(bot)
 }

@@ -1,5 +1,5 @@
-//! A bot inside an axum application that has routes of its own: the bot's webhook nests below
-//! `/bot`, and no port is bound but the application's.
+//! A bot embedded in an axum application. The bot's webhook is nested under `/bot`, and the bot opens no port
+//! itself.
 //!
 //! `cargo run -p examples --example mount_in_axum`
 
@@ -12,7 +12,7 @@ use botmesh::bot::{Bot, Result, Route};
 use botmesh::provider::webhook::WebhookProvider;
 use serde_json::{Value, json};
 
-/// What the application's own routes share.
+/// The state of the application's routes.
 #[derive(Clone)]
 struct App {
     name: &'static str,

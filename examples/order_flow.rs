@@ -1,5 +1,5 @@
-//! A flow of four questions whose replica dies in the middle: another one goes on at the right
-//! question, with the state intact. Two replicas share a hub in this process; no port, no disk.
+//! A flow with four questions whose replica crashes halfway. Another replica resumes it at the same question, with
+//! the same state. Both replicas run in this process, on an in-memory cluster.
 //!
 //! `cargo run -p examples --example order_flow`
 
@@ -41,9 +41,10 @@ async fn order(at: At, c: &mut Convo<Order>) -> Result<Next<At>> {
         At::Confirm => {
             let yes = c.ask("Confirm? (yes/no)").choice([("yes", true), ("no", false)]).await?;
             let Order { item, quantity, address } = &c.state;
-            let text = match yes {
-                true => format!("{quantity} × {item} to {address}: on its way."),
-                false => "Order dropped.".to_owned(),
+            let text = if yes {
+                format!("{quantity} × {item} to {address}: on its way.")
+            } else {
+                "Order cancelled.".to_owned()
             };
             c.say(text).await?;
             c.end()
@@ -62,7 +63,7 @@ async fn replica(
         .coordination(Coordination::new(coordinator))
         .flow(Flow::new(ORDER, order).persistent().cancel_on("cancel", "Cancelled."))
         .on("order", async |ctx| Ok(ctx.enter(ORDER, Order::default()).await?))
-        .on(Route::Any, async |ctx| Ok(ctx.reply("Say `order`.").await?))
+        .on(Route::Any, async |ctx| Ok(ctx.reply("Type `order` to start.").await?))
         .build()
         .await?;
     bot.start().await?;
@@ -77,18 +78,18 @@ async fn main() -> Result {
     let prefix = MemoryHub::default_prefix();
     let first = MemoryCoordinator::with(&hub, prefix.clone(), options.clone());
     let second = MemoryCoordinator::with(&hub, prefix, options);
-    // Two connections to one service: what a dead replica has sent and not noted is sent again under
-    // the same id, and the service shows it once.
+    // Two connections to the same mock platform. If a replica crashes before it records a send, the reply is sent
+    // again with the same id, and the mock platform deduplicates it.
     let at_first = ScriptedProvider::new("phone");
     let at_second = at_first.replica();
-    let _dies = replica(first.clone(), &hub, &at_first).await?;
+    let _first = replica(first.clone(), &hub, &at_first).await?;
     let bot = replica(second, &hub, &at_second).await?;
 
     let mut ann = at_first.user("ann");
     let answers = ["order", "tea", "many", "3", "221b Baker Street", "yes"];
-    for (said, answer) in answers.into_iter().enumerate() {
-        if said == 4 {
-            println!("     (the replica that asked dies)");
+    for (index, answer) in answers.into_iter().enumerate() {
+        if index == 4 {
+            println!("     (the replica that asked crashes)");
             first.crash();
             ann = at_second.user("ann");
         }

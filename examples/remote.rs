@@ -1,8 +1,8 @@
-//! A bot that embeds no node and uses a group over the network, here the one of `botmesh up`:
+//! A remote bot, which runs no node and connects to a cluster over the network. To try it with `botmesh up`:
 //!
 //! ```sh
-//! cargo run -- up                                  # prints the nodes' cluster listeners
-//! BOTMESH_NODES=127.0.0.1:9101 BOTMESH_SECRET_FILE=.botmesh/secret cargo run --example remote
+//! cargo run -- up    # prints the addresses of the cluster listeners
+//! BOTMESH_NODES=127.0.0.1:9101 BOTMESH_SECRET_FILE=.botmesh/secret cargo run -p examples --example remote
 //! ```
 
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
-//! A restaurant that takes bookings, on every platform from one code; the guide builds it step by step.
+//! A restaurant bot that takes bookings. The same code runs on every platform.
 //!
-//! `cargo run -p examples --example restaurant -- up`, then say `book` in the page it prints. Providers come from the
-//! configuration file. `STAFF_CHAT`, `telegram:-100123` say, is the chat in which the staff sits.
+//! Run `cargo run -p examples --example restaurant -- up`, open one of the printed URLs and type `book`. Add providers
+//! in the configuration file. Set `STAFF_CHAT` to the key of the staff's chat, for example `telegram:-100123`.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 const ZONE: &str = "Europe/Vienna";
 
-/// What a conversation keeps between its questions, and the restaurant of each booking.
+/// A booking. It is both the conversation's state and the record that the restaurant stores.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Booking {
     day: Date,
@@ -39,12 +39,12 @@ async fn booking(at: At, c: &mut Convo<Booking>) -> Result<Next<At>> {
         At::Guests => {
             let fits = |guests: &u32| match guests {
                 1..=8 => Ok(()),
-                _ => Err("We have tables for one to eight. How many are you?"),
+                _ => Err("We have tables for one to eight. How many guests?"),
             };
             c.state.guests =
-                c.ask("How many are you?").parse("A number, please.").check(fits).await?;
+                c.ask("How many guests?").parse("A number, please.").check(fits).await?;
         }
-        At::Name => c.state.name = c.ask("What name?").await?,
+        At::Name => c.state.name = c.ask("What is your name?").await?,
         At::Phone => c.state.phone = c.ask("And your phone number?").await?,
         At::Check => {
             let summary = format!("{}. Is that right?", line(&c.state));
@@ -57,7 +57,7 @@ async fn booking(at: At, c: &mut Convo<Booking>) -> Result<Next<At>> {
     c.next()
 }
 
-/// Writes the booking down, and reminds of it. Doing it twice is as good as once: this step may run again.
+/// Stores the booking and schedules a reminder. This step can run more than once, so it is idempotent.
 async fn book(c: &mut Convo<Booking>) -> Result<Next<At>> {
     let (chat, booking) = (c.chat()?.to_string(), c.state.clone());
     let day = c.shared::<Vec<(String, Booking)>>(&booking.day.to_string())?;
@@ -78,7 +78,7 @@ fn today() -> Result<Date> {
     Ok(Zoned::now().in_tz(ZONE)?.date())
 }
 
-/// The next days, as buttons.
+/// Returns the next seven days as buttons.
 fn next_days() -> Result<Vec<(Button, Date)>> {
     let today = today()?;
     let day = |n: i32| {
@@ -93,29 +93,31 @@ fn line(booking: &Booking) -> String {
     format!("{}, {hour}:00: {name}, {guests} guests, {phone}", day.strftime("%a %-d %b"))
 }
 
-/// For the staff: `/list`, or `/list 2027-01-31`.
+/// Staff command that lists a day's bookings: `/list` or `/list 2027-01-31`.
 async fn list(ctx: &mut Ctx) -> Result {
     let day = if ctx.args().is_empty() { today()? } else { ctx.args().parse()? };
     let all = ctx.shared::<Vec<(String, Booking)>>(&day.to_string()).get().await?;
     let lines: Vec<String> = all.iter().map(|(_, booking)| line(booking)).collect();
-    Ok(ctx.reply(if lines.is_empty() { "Nobody.".to_owned() } else { lines.join("\n") }).await?)
+    Ok(ctx
+        .reply(if lines.is_empty() { "No bookings.".to_owned() } else { lines.join("\n") })
+        .await?)
 }
 
-/// For the staff: `/answer telegram:4711 Yes, we do.`
+/// Staff command that replies to a guest: `/answer telegram:4711 Yes, we do.`
 async fn answer(ctx: &mut Ctx) -> Result {
     let args = ctx.args().to_owned();
-    let (guest, text) = args.split_once(' ').ok_or("write /answer CHAT TEXT")?;
+    let (guest, text) = args.split_once(' ').ok_or("usage: /answer CHAT TEXT")?;
     Ok(ctx.post(&guest.parse()?, text).await?)
 }
 
-/// For the staff: the bot talks to that guest again.
+/// Staff command that returns a guest's chat to the bot: `/done telegram:4711`
 async fn done(ctx: &mut Ctx) -> Result {
     Ok(ctx.handle().hand_back(&ctx.args().parse()?).await?)
 }
 
 async fn to_a_person(ctx: &mut Ctx) -> Result {
     ctx.hand_to_person().await?;
-    Ok(ctx.reply("Somebody will answer you here.").await?)
+    Ok(ctx.reply("A member of our team will reply here.").await?)
 }
 
 fn restaurant(builder: BotBuilder, staff: ChatKey) -> BotBuilder {
@@ -131,8 +133,8 @@ fn restaurant(builder: BotBuilder, staff: ChatKey) -> BotBuilder {
     };
     builder
         .flow(flow)
-        .access(Access::everybody().limit(30, Duration::from_secs(60)))
-        .say_on_failure("Something went wrong. Please call us.")
+        .access(Access::everybody().rate_limit(30, Duration::from_secs(60)))
+        .failure_message("Something went wrong. Please call us.")
         .on(Route::words(["book", "table"]), async |ctx| {
             Ok(ctx.enter(BOOKING, Booking::default()).await?)
         })
@@ -179,31 +181,34 @@ mod tests {
         let days = ann.content_of(&asked);
         let (id, title) = days.choices()[2];
         ann.taps(title).await.hears("What time?").await.says("19:00").await;
-        ann.hears("How many are you?").await.says("40").await;
-        ann.hears("We have tables for one to eight. How many are you?").await.says("4").await;
-        ann.hears("What name?").await.says("Ann").await;
+        ann.hears("How many guests?").await.says("40").await;
+        ann.hears("We have tables for one to eight. How many guests?").await.says("4").await;
+        ann.hears("What is your name?").await.says("Ann").await;
         ann.hears("And your phone number?").await.says("+43 1").await;
         ann.hears(&format!("{title}, 19:00: Ann, 4 guests, +43 1. Is that right?")).await;
         ann.taps("Time").await.hears("What time?").await.taps("20:00").await;
         ann.hears(&format!("{title}, 20:00: Ann, 4 guests, +43 1. Is that right?")).await;
         ann.says("yes").await;
         let booked = ann.hears_any().await;
-        assert!(ann.content_of(&booked).media.is_some(), "the plan");
+        assert!(ann.content_of(&booked).media.is_some(), "the floor plan is attached");
         staff.says(&format!("/list {id}")).await;
         staff.hears(&format!("{title}, 20:00: Ann, 4 guests, +43 1")).await;
         ann.says("/list").await.hears_any().await;
-        assert!(ann.heard().last().unwrap().text.starts_with("I book tables"), "not for guests");
+        assert!(
+            ann.heard().last().unwrap().text.starts_with("I book tables"),
+            "guests cannot use staff commands"
+        );
     }
 
     #[tokio::test]
     async fn a_person_takes_over_and_hands_back() {
         let (_bot, ann, staff) = start().await;
-        ann.says("Person").await.hears("Somebody will answer you here.").await;
+        ann.says("Person").await.hears("A member of our team will reply here.").await;
         ann.says("Do you have a terrace?").await;
         staff.hears("chat:ann: Do you have a terrace?").await;
         staff.says("/answer chat:ann Yes, we do.").await;
         ann.hears("Yes, we do.").await;
-        staff.says("/done chat:ann").await.says("/list").await.hears("Nobody.").await;
+        staff.says("/done chat:ann").await.says("/list").await.hears("No bookings.").await;
         ann.says("table").await.hears("Which day?").await;
     }
 }

@@ -1,4 +1,4 @@
-//! Two replicas of a bot and their jobs, offline, on a clock that is moved by hand. It ends by itself.
+//! Runs scheduled jobs on two replicas for one simulated day, then exits.
 //!
 //! `cargo run -p examples --example scheduler`
 
@@ -16,19 +16,19 @@ async fn replica(hub: &MemoryHub, chat: &ScriptedProvider, name: &'static str) -
         .provider(chat.clone())
         .store(hub.store(MemoryHub::default_prefix()))
         .coordination(Coordination::new(MemoryCoordinator::new(hub, name)))
-        // Without an id: on every replica.
+        // A job without an id runs on every replica.
         .every("6h", async move |tick| {
-            println!("{name}: still here at {} h", tick.due_ms() / 3_600_000 % 24);
+            println!("{name}: alive at {}:00 UTC", tick.due_ms() / 3_600_000 % 24);
             Ok(())
         })
-        // With an id: each occurrence on one replica; another one if it fails there.
+        // A job with an id runs on one replica, and is retried on another if it fails.
         .job(standup, async move |tick| {
             if tick.attempt() == 1 {
-                println!("{name}: claimed the stand-up, and fails");
-                return Err("the network is down here".into());
+                println!("{name}: the stand-up job fails");
+                return Err("simulated network failure".into());
             }
-            println!("{name}: runs it instead, attempt {}", tick.attempt());
-            tick.post(&team, "What do you plan today?").await?;
+            println!("{name}: retrying the stand-up job, attempt {}", tick.attempt());
+            tick.post(&team, "What are your plans for today?").await?;
             Ok(())
         })
         .on(Route::Any, async |ctx| Ok(ctx.reply("Noted.").await?))
@@ -40,7 +40,7 @@ async fn replica(hub: &MemoryHub, chat: &ScriptedProvider, name: &'static str) -
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result {
-    // The clock starts on Thursday, 1 January 2026, 01:00 UTC: in Tokyo it is ten.
+    // The clock starts on Thursday, 1 January 2026, at 00:00 UTC, which is 09:00 in Tokyo.
     let clock = ManualClock::new();
     let hub = MemoryHub::with_clock(clock.clone());
     let chat = ScriptedProvider::new("terminal");

@@ -1,7 +1,9 @@
-//! A bot of your own with everything the `botmesh` binary can do: `up`, `run`, `join`, `status`, …
-//! Six questions; the one about a pet waits two seconds and then asks again in other words.
+//! A survey with six questions. The question about pets times out after two seconds and is then rephrased.
 //!
-//! `cargo run -p examples --example survey -- up`, then say `survey` in the page it prints.
+//! Run `cargo run -p examples --example survey -- up`, open one of the printed URLs and type `survey`.
+//!
+//! This example uses `main_with`, which adds the unauthenticated `demo` webhook so that scripts can drive the bot.
+//! Use `botmesh::run` for a bot that you deploy.
 
 use std::time::Duration;
 
@@ -22,8 +24,8 @@ steps! { enum At { Name, City, Age, Color, Pet, PetAgain, Confirm } }
 
 const SURVEY: FlowId<Survey> = FlowId::new("survey");
 
-/// How long the question about a pet waits.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long the question about pets waits for an answer.
+const PET_TIMEOUT: Duration = Duration::from_secs(2);
 
 async fn survey(at: At, c: &mut Convo<Survey>) -> Result<Next<At>> {
     match at {
@@ -43,7 +45,7 @@ async fn survey(at: At, c: &mut Convo<Survey>) -> Result<Next<At>> {
             c.state.color = c.ask("4. Which color?").await?;
             c.next()
         }
-        At::Pet => match c.ask("5. Which pet?").within(PATIENCE).await? {
+        At::Pet => match c.ask("5. Which pet?").timeout(PET_TIMEOUT).await? {
             Some(pet) => {
                 c.state.pet = pet;
                 c.goto(At::Confirm)
@@ -58,9 +60,10 @@ async fn survey(at: At, c: &mut Convo<Survey>) -> Result<Next<At>> {
             let yes = c.ask("6. Is that all right? (yes/no)");
             let yes = yes.choice([("yes", true), ("no", false)]).await?;
             let Survey { name, city, age, color, pet } = &c.state;
-            let text = match yes {
-                true => format!("Summary: {name}, {city}, {age}, {color}, {pet}."),
-                false => "Forgotten.".to_owned(),
+            let text = if yes {
+                format!("Summary: {name}, {city}, {age}, {color}, {pet}.")
+            } else {
+                "Your answers were discarded.".to_owned()
             };
             c.say(text).await?;
             c.end()
@@ -71,7 +74,7 @@ async fn survey(at: At, c: &mut Convo<Survey>) -> Result<Next<At>> {
 fn flows(bot: BotBuilder) -> BotBuilder {
     bot.flow(Flow::new(SURVEY, survey).persistent().cancel_on("cancel", "Cancelled."))
         .on("survey", async |ctx| Ok(ctx.enter(SURVEY, Survey::default()).await?))
-        .on(Route::Any, async |ctx| Ok(ctx.reply("Say `survey`.").await?))
+        .on(Route::Any, async |ctx| Ok(ctx.reply("Type `survey` to start.").await?))
 }
 
 fn main() -> std::process::ExitCode {

@@ -1,7 +1,7 @@
-//! A Telegram bot: one replica polls, the others stand by and go on where it stopped.
+//! A Telegram bot. One replica polls for updates, and a standby resumes from the same offset if it fails.
 //!
-//! `TELEGRAM_TOKEN=… cargo run -p examples --example telegram -- up`, with the token that @BotFather gives.
-//! `TELEGRAM_API` names another server than Telegram's own.
+//! Get a token from @BotFather, then run `TELEGRAM_TOKEN=… cargo run -p examples --example telegram -- up`.
+//! Set `TELEGRAM_API` to use a different Bot API server.
 
 use std::process::ExitCode;
 
@@ -9,7 +9,8 @@ use botmesh::bot::{BotBuilder, Route};
 use botmesh::provider::telegram::Telegram;
 
 fn bot(builder: BotBuilder) -> BotBuilder {
-    let token = std::env::var("TELEGRAM_TOKEN").expect("TELEGRAM_TOKEN is the bot's token");
+    let token =
+        std::env::var("TELEGRAM_TOKEN").expect("TELEGRAM_TOKEN must be set to the bot's token");
     let mut telegram = Telegram::new("telegram", token);
     if let Ok(url) = std::env::var("TELEGRAM_API") {
         telegram = telegram.base_url(url);
@@ -21,5 +22,5 @@ fn bot(builder: BotBuilder) -> BotBuilder {
 }
 
 fn main() -> ExitCode {
-    botmesh::cli::main_with(bot)
+    botmesh::run(bot)
 }

@@ -1,7 +1,9 @@
-//! Three nodes and three replicas of a bot, embedded by the library: a conversation begins on one,
-//! that one is lost, and it goes on at another with what it knows.
+//! Assembles three nodes and three replicas of a bot from the library's parts. One replica fails in the middle of a
+//! conversation, and the others continue it.
 //!
-//! One process here, for a short program; three in earnest. `cargo run -p examples --example three_nodes`
+//! To keep the example short, all three run in one process. In production, each runs in a separate process.
+//!
+//! `cargo run -p examples --example three_nodes`
 
 use std::time::Duration;
 
@@ -34,7 +36,7 @@ async fn hello(at: At, c: &mut Convo<String>) -> Result<Next<At>> {
     }
 }
 
-/// One replica: a node, a bot on it, and the listeners of both.
+/// A node, the bot that runs on it, and their HTTP listeners.
 struct Replica {
     node: Node,
     bot: Bot,
@@ -81,8 +83,8 @@ impl Replica {
         own.map(|node| node.address.clone()).unwrap_or_default()
     }
 
-    /// Says something and waits for the answer.
-    async fn says(&self, id: &str, text: &str) -> Result {
+    /// Sends a message as the user and waits for the reply.
+    async fn send_message(&self, id: &str, text: &str) -> Result {
         println!("ann> {text}");
         let client = reqwest::Client::new();
         let message = json!({ "id": id, "chat": "ann", "text": text });
@@ -98,12 +100,12 @@ impl Replica {
         }
     }
 
-    /// Its machine loses power, as far as the others can tell.
-    async fn vanishes(self) {
+    /// Simulates a power failure, as seen by the other nodes.
+    async fn crash(self) {
         for listener in &self.listeners {
             listener.abort();
         }
-        // The bot says no good-bye either.
+        // Skip the bot's graceful shutdown.
         std::mem::forget(self.bot);
         self.node.shutdown().await;
     }
@@ -120,16 +122,16 @@ async fn main() -> Result {
     while third.node.status().nodes.len() < 3 {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    println!("     (three nodes, one group)");
+    println!("     (three nodes, one cluster)");
 
-    first.says("m1", "hello").await?;
-    second.says("m2", "Ann").await?;
+    first.send_message("m1", "hello").await?;
+    second.send_message("m2", "Ann").await?;
     println!("     (the second replica is lost)");
-    second.vanishes().await;
-    third.says("m3", "twenty").await?;
-    first.says("m4", "20").await?;
+    second.crash().await;
+    third.send_message("m3", "twenty").await?;
+    first.send_message("m4", "20").await?;
 
-    // All bots first: one node of three could not commit that the last session is closed.
+    // Stop the bots before the nodes, because closing a session needs a quorum.
     first.bot.stop().await?;
     third.bot.stop().await?;
     third.node.shutdown().await;

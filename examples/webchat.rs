@@ -1,8 +1,8 @@
-//! A chat page of one's own: what the page in the browser does, done by hand. It posts a message, and
-//! its stream goes on after the last reply it showed, at whichever node.
+//! Shows the requests that a custom chat page makes. It posts a message, then resumes the event stream after the last
+//! reply that it displayed. The stream can be resumed on any node.
 //!
-//! `cargo run -p examples --example webchat`; with `-- --stay` it goes on until Ctrl-C, to be looked at in a
-//! browser.
+//! Run `cargo run -p examples --example webchat`. Add `-- --stay` to keep the server running until Ctrl-C, so that
+//! you can open the page in a browser.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use futures_util::{Stream, StreamExt};
 use serde_json::json;
 use tokio::net::TcpListener;
 
-/// The next reply of a stream: its number, and its text.
+/// Reads the next reply from an event stream, and returns its number and text.
 async fn reply(
     stream: &mut (impl Stream<Item = reqwest::Result<bytes::Bytes>> + Unpin),
 ) -> Result<(String, String)> {
@@ -35,7 +35,7 @@ async fn reply(
 
 #[tokio::main]
 async fn main() -> Result {
-    let store = MemoryStore::new(MemoryHub::default_prefix()); // a node's, to be one of several
+    let store = MemoryStore::new(MemoryHub::default_prefix()); // in a cluster, use the node's store
     let coordination = Coordination::new(store.coordinator(CoordinatorOptions::default()));
     let bot = Bot::builder()
         .provider(Webchat)
@@ -47,7 +47,7 @@ async fn main() -> Result {
     bot.start().await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let base = format!("http://{}", listener.local_addr()?);
-    let routes = bot.router(); // the page is among them
+    let routes = bot.router(); // includes the chat page
     let server = tokio::spawn(async move { axum::serve(listener, routes).await });
     println!("the page is at {base}/chat");
 
@@ -57,7 +57,7 @@ async fn main() -> Result {
         println!("you> {text}");
         let message = json!({ "id": id, "chat": "ann", "text": text });
         client.post(format!("{base}/webhooks/{CHANNEL}")).json(&message).send().await?;
-        // A new connection each time, as after a node's death.
+        // Reconnect for each message, as a page does after its node fails.
         let events = format!("{base}/webchat/events?chat=ann&after={last}");
         let mut stream = client.get(events).send().await?.bytes_stream();
         let (number, said) = reply(&mut stream).await?;

@@ -1,5 +1,6 @@
-//! A bot that another program talks to by webhooks: signed, in that program's own JSON, and with the
-//! replies posted back. `cargo run -p examples --example webhook`
+//! A bot that receives signed webhooks in another service's JSON format and posts its replies back.
+//!
+//! `cargo run -p examples --example webhook`
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use tokio::sync::mpsc;
 
 #[tokio::main]
 async fn main() -> Result {
-    // The other program: it takes replies.
+    // The other service, which receives the replies.
     let (replied, mut replies) = mpsc::channel::<Value>(16);
     let take = post(async move |Json(reply): Json<Value>| drop(replied.send(reply).await));
     let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -22,8 +23,8 @@ async fn main() -> Result {
     let other = axum::serve(listener, axum::Router::new().route("/replies", take));
     let other = tokio::spawn(async move { other.await });
 
-    // The bot. Several events come in one request; those that are no messages are counted and left.
-    let secret = Secret::new("what both know");
+    // The bot. A request can contain several events. Events that are not messages are counted and ignored.
+    let secret = Secret::new("shared secret");
     let mapping = Mapping::new("$.id", "$.room.id", "$.body.text")?
         .each("$.events")?
         .participant("$.from")?
@@ -43,7 +44,7 @@ async fn main() -> Result {
     let routes = bot.router();
     let server = tokio::spawn(async move { axum::serve(listener, routes).await });
 
-    // What the other program posts: the second event is the first one again.
+    // The other service's request. The second event is a duplicate of the first.
     let hello = json!({
         "id": 1, "type": "message", "room": { "id": "lobby" }, "from": "ann",
         "body": { "text": "hello" },

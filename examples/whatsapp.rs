@@ -1,15 +1,15 @@
-//! A WhatsApp bot by Meta's Cloud API. Every replica takes webhooks.
+//! A WhatsApp bot that uses Meta's Cloud API. Every replica receives webhooks.
 //!
 //! ```sh
-//! export META_APP_SECRET=…          # app settings, "App secret"
-//! export META_VERIFY_TOKEN=…        # of your choice; entered beside the webhook's address
-//! export WHATSAPP_NUMBER_ID=…       # the id of the phone number, not the number
-//! export WHATSAPP_TOKEN=…           # an access token that may send for it
+//! export META_APP_SECRET=…          # "App secret" in the app's settings
+//! export META_VERIFY_TOKEN=…        # any string; enter it with the callback URL
+//! export WHATSAPP_NUMBER_ID=…       # the phone number id, not the phone number
+//! export WHATSAPP_TOKEN=…           # an access token for that number
 //! cargo run -p examples --example whatsapp -- up
 //! ```
 //!
-//! Meta posts to `https://YOUR.HOST/webhooks/whatsapp`; let your proxy pass that on to the nodes' public
-//! listeners. `META_API` names another server than Meta's own.
+//! Meta posts events to `https://YOUR.HOST/webhooks/whatsapp`. Configure your proxy to forward that path to the
+//! nodes' public listeners. Set `META_API` to use a different API server.
 
 use std::process::ExitCode;
 
@@ -35,5 +35,5 @@ fn variable(name: &str) -> String {
 }
 
 fn main() -> ExitCode {
-    botmesh::cli::main_with(bot)
+    botmesh::run(bot)
 }

@@ -1,10 +1,11 @@
-//! A bot on WhatsApp as a linked device: one replica is connected, the others stand by and go on as the
-//! same device, without a code to scan again.
+//! A bot that connects to WhatsApp as a linked device. One replica is connected. A standby takes over as the same
+//! device, so you scan the QR code only once.
 //!
-//! Copy this file into a crate of your own, with the feature `whatsapp-web`, and start
-//! `your-bot run --bootstrap`: it shows the QR code on the terminal. Do not link an account from here:
-//! examples are built with what the tests need, and that client skips a check of the server's certificate.
-//! Read what the module says of WhatsApp's terms of service first.
+//! Copy this file into your own crate, enable the `whatsapp-web` feature and run `your-bot run --bootstrap`. The QR
+//! code appears in the terminal. Do not link an account with a build from this repository: examples are built with
+//! the test dependencies, which disable a check of the server's certificate.
+//!
+//! Read the warning about WhatsApp's terms of service in `docs/guide/platforms.md` first.
 
 use std::process::ExitCode;
 
@@ -18,5 +19,5 @@ fn bot(builder: BotBuilder) -> BotBuilder {
 }
 
 fn main() -> ExitCode {
-    botmesh::cli::main_with(bot)
+    botmesh::run(bot)
 }

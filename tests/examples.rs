@@ -69,14 +69,14 @@ fn echo_answers() {
 
 #[test]
 fn order_flow_goes_on_after_a_death() {
-    says("order_flow", &["Where to?", "dies", "Confirm?", "3 × tea to 221b Baker Street"]);
+    says("order_flow", &["Where to?", "crashes", "Confirm?", "3 × tea to 221b Baker Street"]);
 }
 
 #[test]
 fn handover_continues_tells_and_stays_silent() {
     says(
         "handover",
-        &["Which city?", "dies", "Which street?", "On the way to Ringstraße 1, Graz."],
+        &["Which city?", "crashes", "Which street?", "On the way to Ringstraße 1, Graz."],
     );
 }
 
@@ -92,7 +92,7 @@ fn l9_a_bot_mounts_in_an_axum_application() {
 
 #[test]
 fn scheduler_runs_each_occurrence_once_and_what_failed_again() {
-    says("scheduler", &["attempt 2", "What do you plan today?", "Noted."]);
+    says("scheduler", &["attempt 2", "What are your plans for today?", "Noted."]);
 }
 
 #[test]
@@ -306,7 +306,10 @@ fn messenger_and_instagram_share_a_bot() {
         .collect();
     said.sort();
     let said: Vec<(&str, &str)> = said.iter().map(|(a, b)| (a.as_str(), b.as_str())).collect();
-    assert_eq!(said, [("ig-1", "instagram heard: hello"), ("page-1", "messenger heard: hello")]);
+    assert_eq!(
+        said,
+        [("ig-1", "instagram received: hello"), ("page-1", "messenger received: hello")]
+    );
     node.stop();
 }
 
