@@ -1,4 +1,4 @@
-"""A client of a Botmesh group: turns, leads, locks and checkpoints for asyncio programs.
+"""An asyncio client for a Botmesh cluster: per-chat turns, leader election, locks and checkpoints.
 
 async with Mesh("http://10.0.0.1:9101,http://10.0.0.2:9101", secret=secret, prefix="shop") as mesh:
     async with mesh.turn("telegram:42") as turn:

@@ -1,4 +1,4 @@
-"""What a program has under a lease: a turn, a lead or a lock."""
+"""Turns, leader leases and locks that a program holds, and checkpoints."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ def within(seconds: float) -> Callable[[], float]:
 
 
 class Held:
-    """The right to act, until it is released or lost.
+    """A turn, leader lease or lock that this program holds until it is released or lost.
 
-    Under `async with`, the block is interrupted when the right is lost, and raises
-    `LeaseLostError`. Code that blocks cannot be interrupted: call `assert_held()` before each act,
-    and give `fence` to what you write to outside, so that it can refuse a smaller one than it has
-    seen.
+    If the lease is lost inside an `async with` block, the block is cancelled and raises
+    `LeaseLostError`. Blocking code cannot be cancelled, so it should call `assert_held()` before
+    each side effect. `fence` is a fencing token: pass it to external systems, so that they can
+    reject writes with a lower token than they have already seen.
     """
 
     def __init__(
@@ -48,18 +48,18 @@ class Held:
         lease.on_loss.append(self._on_loss)
 
     def left(self) -> float:
-        """Seconds for which nobody else can have it."""
+        """Returns the number of seconds for which the lease is guaranteed to remain valid."""
         return self._lease.left()
 
     def assert_held(self) -> None:
-        """Raises `LeaseLostError` if another may act by now. Any thread may call it."""
+        """Raises `LeaseLostError` if the lease may have ended. Safe to call from any thread."""
         if self._released is not None:
             raise LeaseLostError(self.key, self.fence, "released")
         if not self._lease.left():
             raise LeaseLostError(self.key, self.fence, self._lease.lost or "expired")
 
     async def release(self) -> None:
-        """Lets the next one have it. Repeated until the group has done it, also if cancelled."""
+        """Releases the turn, leadership or lock. The release continues if this is cancelled."""
         if self._released is None:
             self._leave()
             self._released = asyncio.ensure_future(self._give_back())
@@ -108,7 +108,7 @@ class Held:
 
 
 class Acquiring(Generic[H]):
-    """`async with` it; or `await` it, and release what it brings yourself."""
+    """A pending acquisition. Use it with `async with`, or await it and call `release()` later."""
 
     def __init__(self, acquire: Callable[[], Coroutine[Any, Any, H]]) -> None:
         self._acquire = acquire
@@ -130,9 +130,10 @@ class Acquiring(Generic[H]):
 
 
 class Checkpoint:
-    """One JSON value under a chat's key, which outlives the program.
+    """A JSON value that the cluster stores under a chat key.
 
-    It is written only over what was loaded here; under a turn, only while that turn is held.
+    Writes use compare-and-set against the last loaded revision. A turn's checkpoint can be written
+    only while the turn is held.
     """
 
     def __init__(self, nodes: Nodes, key: str, turn: Held | None = None) -> None:
@@ -147,15 +148,15 @@ class Checkpoint:
         self._open: tuple[tuple[str, str | None, bytes], str] | None = None
 
     async def load(self) -> Any:
-        """The value; `None` if there is none."""
+        """Returns the stored value, or `None` if there is none."""
         value, self._revision = await self._read()
         self._loaded, self._open = True, None
         return value
 
     async def save(self, value: Any) -> None:
-        """Writes it; `RevisionMismatchError` if somebody else did since it was loaded.
+        """Stores the value. Raises `RevisionMismatchError` if it changed since it was loaded.
 
-        After an error, the same value may be saved again: what was done is not done twice.
+        It is safe to retry with the same value after an error: the write is applied at most once.
         """
         if not self._loaded:
             await self.load()
@@ -163,14 +164,14 @@ class Checkpoint:
         self._revision = f'"{said["revision"]}"'
 
     async def clear(self) -> None:
-        """Deletes it; `RevisionMismatchError` as for `save`."""
+        """Deletes the value. Raises `RevisionMismatchError` if it changed since it was loaded."""
         if not self._loaded:
             await self.load()
         if self._revision is not None:
             await self._write("DELETE", b"")
         elif self._open is not None and (await self._read())[1] is not None:
             # By the save that was not answered, or by somebody else.
-            why = "it was written since it was loaded; load it and decide again"
+            why = "the checkpoint changed after it was loaded; reload it and retry"
             raise RevisionMismatchError(self.key, 412, "revision_mismatch", why)
         self._revision = None
 

@@ -35,7 +35,7 @@ class Node:
     def __init__(self, url: str, tls: ssl.SSLContext | None) -> None:
         parts = urlsplit(url if "://" in url else f"http://{url}")
         if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError(f"{url!r} is no node's address: write http://HOST:PORT")
+            raise ValueError(f"invalid node address {url!r}: use http://HOST:PORT")
         # Errors name the address: a password in it stays out.
         self._host, self._name = parts.hostname, parts.netloc.rpartition("@")[2]
         self.url = f"{parts.scheme}://{self._name}"
@@ -56,7 +56,7 @@ class Node:
         try:
             return await asyncio.wait_for(self._exchange(request), timeout)
         except (asyncio.TimeoutError, TimeoutError):
-            raise Broken(f"{self.url} did not answer within {timeout:.1f} s") from None
+            raise Broken(f"{self.url} did not respond within {timeout:.1f} s") from None
         except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as error:
             raise Broken(f"{self.url}: {error}") from error
 

@@ -1,4 +1,4 @@
-"""The names of chats, in the one spelling that the group takes."""
+"""Chat keys in the canonical form that the cluster accepts."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ PLAIN = "".join(chr(code) for code in range(32, 127) if chr(code) not in ":%")
 
 
 def chat_key(channel: str, chat: str, participant: str | None = None) -> str:
-    """The key of a chat whose parts may hold any character, a colon for instance."""
+    """Builds a chat key, escaping colons and other special characters in its parts."""
     parts = [channel, chat] if participant is None else [channel, chat, participant]
     return ":".join(quote(part, safe=PLAIN) for part in parts)
 

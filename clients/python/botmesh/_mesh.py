@@ -1,7 +1,7 @@
-"""The client: one session, and what is held under it.
+"""The client and its session.
 
-A session is this program alive, as the group sees it. All turns and leads belong to it and are lost
-with it; the next request opens another.
+A session is the cluster's record that this program is alive. All turns and leader leases belong to
+the session and end with it. The next request then opens a new session.
 """
 
 from __future__ import annotations
@@ -29,9 +29,10 @@ RETRY = 1.0
 
 
 class Turn(Held):
-    """The right to act for one chat.
+    """The exclusive right to process one chat.
 
-    What you keep of the chat in memory is stale unless `previous_holder` is `session`.
+    If `previous_holder` differs from `session`, another process may have changed the chat, so
+    discard any data that you have cached for it.
     """
 
     ticket: int
@@ -61,11 +62,12 @@ class _Session:
 
 
 class Mesh:
-    """A client of a Botmesh group.
+    """A client for a Botmesh cluster.
 
-    `nodes` are the cluster addresses, as a list or with commas; `secret` is the cluster's. Programs
-    under different prefixes never meet. After `lease` seconds without a sign of life, others get
-    what this program held.
+    `nodes` holds the addresses of the cluster listeners, as a list or a comma-separated string.
+    `secret` is the cluster secret. `prefix` is a namespace that isolates this program's keys from
+    those of other programs. If the program is unresponsive for `lease` seconds, it loses its turns
+    and leader leases. `tls` is the SSL context for `https://` addresses.
     """
 
     def __init__(
@@ -90,13 +92,15 @@ class Mesh:
         self._tasks: set[asyncio.Future[Any]] = set()
 
     async def start(self) -> None:
-        """Opens the session, so that a wrong address or secret shows at once. After `stop()`, the
-        client can be used again."""
+        """Opens the session, which detects a wrong address or secret early.
+
+        Call it again to reuse the client after `stop()`.
+        """
         self._stopped = False
         await self._session("session")
 
     async def stop(self) -> None:
-        """Ends the session, and with it all that is still held. Who waits gets `LeaseLostError`."""
+        """Ends the session and everything that it holds. Waiting calls raise `LeaseLostError`."""
         self._stopped = True
         for waiting in self._waiting:
             if not waiting.done():
@@ -122,27 +126,30 @@ class Mesh:
         await self.stop()
 
     def turn(self, key: str, *, wait: float = 120.0) -> Acquiring[Turn]:
-        """The right to act for a chat, in the order in which this program and others asked."""
+        """Waits up to `wait` seconds for a chat's turn. Turns are granted in request order."""
         return Acquiring(lambda: self._turn(canonical(key), wait))
 
     def lead(self, name: str, *, wait: float | None = None) -> Acquiring[Held]:
-        """The right to do a named job, once nobody else has it."""
+        """Waits to become the leader for `name`, for up to `wait` seconds if that is set."""
         return Acquiring(lambda: self._once_free(name, wait, lambda: self._lead(name)))
 
     async def try_lead(self, name: str) -> Held | None:
-        """The right to do a named job; `None` if another has it, in this program or elsewhere."""
+        """Becomes the leader for `name`, or returns `None` if any task or process already is."""
         return await self._take(name, self._lead(name))
 
     def lock(self, key: str, *, ttl: float = 30.0, wait: float | None = None) -> Acquiring[Held]:
-        """A lock, once it is free. Renewed while held; `ttl` is how long it outlives a crash."""
+        """Waits for a distributed lock, for up to `wait` seconds if that is set.
+
+        The lock is renewed while it is held, and expires within `ttl` seconds of a crash.
+        """
         return Acquiring(lambda: self._once_free(key, wait, lambda: self._lock(key, ttl)))
 
     async def try_lock(self, key: str, *, ttl: float = 30.0) -> Held | None:
-        """A lock; `None` if another has it."""
+        """Acquires a distributed lock, or returns `None` if it is already held."""
         return await self._take(key, self._lock(key, ttl))
 
     def checkpoint(self, key: str) -> Checkpoint:
-        """A value that several may write. Under a turn use the turn's own `checkpoint`."""
+        """Returns the checkpoint for `key`. During a turn, use `turn.checkpoint` instead."""
         return Checkpoint(self._nodes, canonical(key))
 
     # ---------------------------------------------------------------------------------- sessions
@@ -204,9 +211,9 @@ class Mesh:
 
         def why() -> str:
             if asked.done():
-                others = "another has it, or waits before you"
-                return f"its turn did not come within {wait:g} s: {others}"
-            return f"it got no place in its queue within {wait:g} s: {self._nodes.obstacle(key)}"
+                others = "another caller holds it or is ahead in the queue"
+                return f"the turn was not granted within {wait:g} s: {others}"
+            return f"could not join the queue within {wait:g} s: {self._nodes.obstacle(key)}"
 
         try:
             return await self._wait(key, granted, wait, why)
@@ -314,7 +321,7 @@ class Mesh:
         self, key: str, wait: float | None, take: Callable[[], Coroutine[Any, Any, Held | None]]
     ) -> Held:
         left = within(float("inf") if wait is None else wait)
-        late = f"it was not free within {wait or 0:g} s"
+        late = f"not acquired within {wait or 0:g} s"
         while True:
             try:
                 # What is asked for is given the time to be answered, however short the wait.
@@ -325,7 +332,7 @@ class Mesh:
                 if left() <= 0 or error.reason == "stopped":
                     raise
             if left() <= 0:
-                why = f"{late}: {self._nodes.obstacle(key, 'another has it')}"
+                why = f"{late}: {self._nodes.obstacle(key, 'another caller holds it')}"
                 raise CoordinationUnavailableError(key, "timeout", why)
             pause = min(left(), RETRY * random.uniform(0.5, 1))
             await self._wait(key, self._spawn(asyncio.sleep(pause)))

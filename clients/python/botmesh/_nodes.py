@@ -40,14 +40,16 @@ class Nodes:
         listed = urls.split(",") if isinstance(urls, str) else urls
         self._nodes = [Node(url.strip(), tls) for url in listed if url.strip()]
         if not self._nodes:
-            raise ValueError("name the cluster address of at least one node: http://HOST:9101")
+            raise ValueError(
+                "no nodes specified: pass at least one address, such as http://HOST:9101"
+            )
         self._first = 0
         self._base = f"/v1/{escape(prefix)}"
         self._secret = _in_use(secret)
         # What each request under way was told last instead of being done: its key, and why.
         self._told: dict[object, tuple[str, str]] = {}
 
-    def obstacle(self, key: str, otherwise: str = "no node has answered yet") -> str:
+    def obstacle(self, key: str, otherwise: str = "no node has responded yet") -> str:
         """What keeps a request for `key` from being done, for the error of one who waits for it."""
         told = dict(self._told.values())
         # Most need a session first.
@@ -73,8 +75,8 @@ class Nodes:
         payload = body if isinstance(body, bytes) else json.dumps(body).encode()
         if payload:
             sent["Content-Type"] = "application/json"
-        why, index, tried = "there was no time to ask", self._first, 0
-        hint = ": do a majority of the nodes run, and are these their cluster addresses?"
+        why, index, tried = "the timeout expired before a request was sent", self._first, 0
+        hint = "; check that a majority of the nodes is up and that these are cluster addresses"
         full, request = False, object()
         try:
             while (time := left()) > 0:
@@ -86,7 +88,7 @@ class Nodes:
                     said = _json(answer)
                     if answer.status < 300:
                         return said, answer
-                    why = f"{node.url} says: {said.get('message', answer.status)}"
+                    why = f"{node.url} responded: {said.get('message', answer.status)}"
                     if answer.status not in (429, 502, 503, 504):
                         raise _refusal(key, answer.status, said)
                     pause = said.get("retry_after_ms", 1000 * PAUSE) / 1000
@@ -103,7 +105,7 @@ class Nodes:
         finally:
             self._told.pop(request, None)
         # A group that is full runs well.
-        why = f"no node could do it in time ({why}){'' if full else hint}"
+        why = f"no node completed the request in time ({why}){'' if full else hint}"
         raise CoordinationUnavailableError(key, "unavailable", why)
 
     def close(self) -> None:
@@ -117,7 +119,7 @@ def _in_use(secrets: str) -> str:
     secret = next((line.strip() for line in secrets.split("\n") if line.strip()), "")
     if not re.fullmatch("[!-~]+", secret):
         # It says nothing of what was given: that may be most of a secret.
-        raise ValueError("give the text of the cluster secret's file: printable ASCII, no blanks")
+        raise ValueError("invalid cluster secret: expected printable ASCII without whitespace")
     return secret
 
 
@@ -126,7 +128,7 @@ def _json(answer: Answer) -> Any:
         return json.loads(answer.body) if answer.body else {}
     except ValueError:
         # From a proxy, say.
-        return {"message": f"status {answer.status}, and no JSON"}
+        return {"message": f"status {answer.status} with a body that is not JSON"}
 
 
 def _refusal(key: str, status: int, said: dict[str, Any]) -> RefusedError:

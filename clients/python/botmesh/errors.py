@@ -1,32 +1,32 @@
-"""What can go wrong, by what the caller can do about it."""
+"""The exceptions that the client raises."""
 
 from __future__ import annotations
 
 
 class BotmeshError(Exception):
-    """Every error of this package."""
+    """The base class of this package's exceptions."""
 
 
 class LeaseLostError(BotmeshError):
-    """The right to act has ended, or may have: another may have it from this moment on.
+    """The lease on a turn, leadership or lock has ended, so another process may now hold it.
 
-    `reason` is `expired` (no renewal was confirmed in time), `superseded` (the group ended it) or
-    `stopped` (the client was closed).
+    `reason` is `expired` (no renewal was confirmed in time), `superseded` (the cluster ended the
+    lease), `stopped` (the client was stopped) or `released` (it was used after `release()`).
     """
 
     def __init__(self, key: str, fence: int | None, reason: str) -> None:
         self.key, self.fence, self.reason = key, fence, reason
-        under = "while it was waited for" if fence is None else f"under fence {fence}"
-        what = f"({reason}): stop acting for it, and ask for it again"
+        under = "while waiting" if fence is None else f"with fencing token {fence}"
+        what = f"({reason}): stop the work that it protects and acquire it again"
         if reason == "stopped":
             what = "because this client was stopped"
-        super().__init__(f"{key!r} was lost {under} {what}")
+        super().__init__(f"lost the lease on {key!r} {under} {what}")
 
 
 class CoordinationUnavailableError(BotmeshError):
-    """It was not granted in time (`timeout`), or no node could do it (`unavailable`).
+    """The wait timed out (`timeout`), or no node could complete the request (`unavailable`).
 
-    The message says what stood in the way, as the group told it last.
+    The message includes the last cause that the cluster reported.
     """
 
     def __init__(self, key: str, reason: str, why: str) -> None:
@@ -35,12 +35,12 @@ class CoordinationUnavailableError(BotmeshError):
 
 
 class RefusedError(BotmeshError):
-    """The group refused the request as it is; `code` is the API's name for the cause."""
+    """The cluster rejected the request. `code` is the HTTP API's error code."""
 
     def __init__(self, key: str, status: int, code: str, message: str) -> None:
         self.key, self.status, self.code = key, status, code
-        super().__init__(f"{key!r} was refused ({code}): {message}")
+        super().__init__(f"the request for {key!r} was rejected ({code}): {message}")
 
 
 class RevisionMismatchError(RefusedError):
-    """Somebody else has written this checkpoint since it was read: load it and decide again."""
+    """Another writer changed the checkpoint after it was loaded. Reload it and retry."""

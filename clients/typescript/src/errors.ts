@@ -1,14 +1,17 @@
-/** What can go wrong, by what the caller can do about it. */
+/** The errors that the client throws. */
 
-/** Every error of this package. */
+/** The base class of this package's errors. */
 export class BotmeshError extends Error {
   override name = 'BotmeshError'
 }
 
-/** Why a right to act ended: not renewed in time, ended by the group, or the client was stopped. */
+/**
+ * Why a lease ended: it was not renewed in time (`expired`), the cluster ended it (`superseded`), or
+ * the client was stopped (`stopped`).
+ */
 export type LossReason = 'expired' | 'superseded' | 'stopped'
 
-/** The right to act has ended, or may have: another may have it from this moment on. */
+/** The lease on a turn, leadership or lock has ended, so another process may now hold it. */
 export class LeaseLostError extends BotmeshError {
   override name = 'LeaseLostError'
   constructor(
@@ -16,17 +19,17 @@ export class LeaseLostError extends BotmeshError {
     readonly fence: number | undefined,
     readonly reason: LossReason | 'released',
   ) {
-    const under = fence === undefined ? 'while it was waited for' : `under fence ${fence}`
+    const under = fence === undefined ? 'while waiting' : `with fencing token ${fence}`
     const what = reason === 'stopped'
       ? 'because this client was stopped'
-      : `(${reason}): stop acting for it, and ask for it again`
-    super(`"${key}" was lost ${under} ${what}`)
+      : `(${reason}): stop the work that it protects and acquire it again`
+    super(`lost the lease on "${key}" ${under} ${what}`)
   }
 }
 
 /**
- * It was not granted in time (`timeout`), or no node could do it (`unavailable`). The message says
- * what stood in the way, as the group told it last.
+ * The wait timed out (`timeout`), or no node could complete the request (`unavailable`). The
+ * message includes the last cause that the cluster reported.
  */
 export class CoordinationUnavailableError extends BotmeshError {
   override name = 'CoordinationUnavailableError'
@@ -39,7 +42,7 @@ export class CoordinationUnavailableError extends BotmeshError {
   }
 }
 
-/** The group refused the request as it is; `code` is the API's name for the cause. */
+/** The cluster rejected the request. `code` is the HTTP API's error code. */
 export class RefusedError extends BotmeshError {
   override name = 'RefusedError'
   constructor(
@@ -48,11 +51,11 @@ export class RefusedError extends BotmeshError {
     readonly code: string,
     message: string,
   ) {
-    super(`"${key}" was refused (${code}): ${message}`)
+    super(`the request for "${key}" was rejected (${code}): ${message}`)
   }
 }
 
-/** Somebody else has written this checkpoint since it was read: load it and decide again. */
+/** Another writer changed the checkpoint after it was loaded. Reload it and retry. */
 export class RevisionMismatchError extends RefusedError {
   override name = 'RevisionMismatchError'
 }

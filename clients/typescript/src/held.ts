@@ -1,4 +1,4 @@
-/** What a program has under a lease: a turn, a lead or a lock. */
+/** Turns, leader leases and locks that a program holds, and checkpoints. */
 
 import { randomUUID } from 'node:crypto'
 
@@ -9,16 +9,16 @@ import type { Answer, Nodes, Request } from './nodes.js'
 /** How long a call may take that no lease bounds. */
 export const PATIENCE_MS = 30_000
 
-/** The right to act, until it is released or lost. */
+/** A turn, leader lease or lock that this program holds until it is released or lost. */
 export class Held {
-  /** Aborts, with a `LeaseLostError`, at the moment from which another may act. */
+  /** Aborts with a `LeaseLostError` as soon as another process may hold the lease. */
   readonly signal: AbortSignal
   readonly #abort = new AbortController()
   #released: Promise<void> | undefined
 
   constructor(
     readonly key: string,
-    /** Grows with each grant. What you write to outside can refuse one smaller than it has seen. */
+    /** The fencing token. It increases with each grant, so that stale writes can be rejected. */
     readonly fence: number,
     private readonly lease: Lease,
     private readonly giveBack: () => Promise<void>,
@@ -28,12 +28,12 @@ export class Held {
     else lease.onLoss.add(this.#onLoss)
   }
 
-  /** Milliseconds for which nobody else can have it. */
+  /** Returns the number of milliseconds for which the lease is guaranteed to remain valid. */
   left(): number {
     return this.lease.left()
   }
 
-  /** Throws `LeaseLostError` if another may act by now. It asks the clock, not the group. */
+  /** Throws `LeaseLostError` if the lease may have ended. Checks only the local clock. */
   assertHeld(): void {
     if (this.#released !== undefined) throw new LeaseLostError(this.key, this.fence, 'released')
     if (this.lease.left() === 0) {
@@ -41,7 +41,7 @@ export class Held {
     }
   }
 
-  /** Lets the next one have it. */
+  /** Releases the turn, leadership or lock. */
   release(): Promise<void> {
     if (this.#released === undefined) {
       this.lease.onLoss.delete(this.#onLoss)
@@ -55,7 +55,7 @@ export class Held {
     return this.#released
   }
 
-  /** Runs `work` and releases. Rejects at the moment of a loss, even if the work goes on. */
+  /** Runs `work`, then releases. Rejects as soon as the lease is lost, even if `work` continues. */
   async run<T>(work: () => Promise<T>): Promise<T> {
     const lost = new Promise<never>((_, reject) => {
       this.signal.addEventListener('abort', () => reject(this.signal.reason))
@@ -77,7 +77,7 @@ export class Held {
   }
 }
 
-/** The right to do a named job. */
+/** A leader lease: the exclusive right to run a named task. */
 export class Lead extends Held {
   get name(): string {
     return this.key
@@ -85,8 +85,8 @@ export class Lead extends Held {
 }
 
 /**
- * One JSON value under a chat's key, which outlives the program. It is written only over what was
- * loaded here; under a turn, only while that turn is held.
+ * A JSON value that the cluster stores under a chat key. Writes use compare-and-set against the last
+ * loaded revision. A turn's checkpoint can be written only while the turn is held.
  */
 export class Checkpoint {
   /**
@@ -103,7 +103,7 @@ export class Checkpoint {
     private readonly turn?: Held,
   ) {}
 
-  /** The value; `undefined` if there is none. */
+  /** Returns the stored value, or `undefined` if there is none. */
   async load<T = unknown>(): Promise<T | undefined> {
     const { said, revision } = await this.#read()
     this.#revision = revision
@@ -112,8 +112,8 @@ export class Checkpoint {
   }
 
   /**
-   * Writes it; `RevisionMismatchError` if somebody else did since it was loaded. After an error, the
-   * same value may be saved again: what was done is not done twice.
+   * Stores the value. Throws `RevisionMismatchError` if it changed since it was loaded. It is safe
+   * to retry with the same value after an error: the write is applied at most once.
    */
   async save(value: unknown): Promise<void> {
     if (this.#revision === undefined) await this.load()
@@ -121,13 +121,13 @@ export class Checkpoint {
     this.#revision = `"${String(said['revision'])}"`
   }
 
-  /** Deletes it; `RevisionMismatchError` as for `save`. */
+  /** Deletes the value. Throws `RevisionMismatchError` if it changed since it was loaded. */
   async clear(): Promise<void> {
     if (this.#revision === undefined) await this.load()
     if (this.#revision !== null) await this.#write('DELETE')
     else if (this.#open !== undefined && (await this.#read()).revision !== null) {
       // By the save that was not answered, or by somebody else.
-      const why = 'it was written since it was loaded; load it and decide again'
+      const why = 'the checkpoint changed after it was loaded; reload it and retry'
       throw new RevisionMismatchError(this.key, 412, 'revision_mismatch', why)
     }
     this.#revision = null

@@ -1,4 +1,4 @@
-/** A client of a Botmesh group: turns, leads, locks and checkpoints. */
+/** A client for a Botmesh cluster: per-chat turns, leader election, locks and checkpoints. */
 
 export * from './errors.js'
 export { Checkpoint, Held, Lead } from './held.js'

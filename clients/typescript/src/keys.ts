@@ -1,6 +1,6 @@
-/** The names of chats, in the one spelling that the group takes. */
+/** Chat keys in the canonical form that the cluster accepts. */
 
-/** The key of a chat whose parts may hold any character, a colon for instance. */
+/** Builds a chat key, escaping colons and other special characters in its parts. */
 export function chatKey(channel: string, chat: string, participant?: string): string {
   const parts = participant === undefined ? [channel, chat] : [channel, chat, participant]
   return parts.map(escapePart).join(':')

@@ -1,8 +1,8 @@
 /**
- * The client: one session, and what is held under it.
+ * The client and its session.
  *
- * A session is this program alive, as the group sees it. All turns and leads belong to it and are
- * lost with it; the next request opens another.
+ * A session is the cluster's record that this program is alive. All turns and leader leases belong
+ * to the session and end with it. The next request then opens a new session.
  */
 
 import { randomUUID } from 'node:crypto'
@@ -27,22 +27,22 @@ const RETRY_MS = 1000
 const TIMER_MAX_MS = 2 ** 31 - 1
 
 export interface MeshOptions {
-  /** The cluster addresses of the nodes, as a list or with commas. */
+  /** The addresses of the cluster listeners, as an array or a comma-separated string. */
   nodes: string | readonly string[]
-  /** The cluster's secret. */
+  /** The cluster secret. */
   secret: string
-  /** Programs under different ones never meet. */
+  /** A namespace that isolates this program's keys from those of other programs. */
   prefix: string
-  /** After so long without a sign of life, others get what this program held. Default 15 s. */
+  /** How long an unresponsive program retains its turns and leader leases. Defaults to 15 s. */
   leaseMs?: number
-  /** What this program calls itself. Default: a random one. */
+  /** This program's id in events and in `previousHolder`. Defaults to a random UUID. */
   replicaId?: string
 }
 
 export interface WaitOptions {
-  /** Gives up when it aborts. */
+  /** Cancels the wait when it aborts. */
   signal?: AbortSignal
-  /** Gives up after so long, with `CoordinationUnavailableError`. */
+  /** The timeout, after which the call rejects with `CoordinationUnavailableError`. */
   maxWaitMs?: number
 }
 
@@ -52,9 +52,9 @@ export interface MeshEvents {
   follower: { name: string }
 }
 
-/** The right to act for one chat. */
+/** The exclusive right to process one chat. */
 export class Turn extends Held {
-  /** Its value under the chat's key, written only while this turn is held. */
+  /** The chat's checkpoint, which can be written only while this turn is held. */
   readonly checkpoint: Checkpoint
 
   constructor(
@@ -63,7 +63,7 @@ export class Turn extends Held {
     lease: Lease,
     giveBack: () => Promise<void>,
     nodes: Nodes,
-    /** Who had it before. Unless that is this `replicaId`, what you keep of the chat is stale. */
+    /** The previous holder. If it is not this client's `replicaId`, discard cached chat data. */
     readonly previousHolder: string | null,
   ) {
     super(key, fence, lease, giveBack)
@@ -71,18 +71,18 @@ export class Turn extends Held {
   }
 }
 
-/** A place in a chat's queue. */
+/** A position in a chat's queue. */
 export class Ticket {
   constructor(
     readonly key: string,
-    /** Grows in the order of the queue. */
+    /** The sequence number, which increases in queue order. */
     readonly seq: number,
     readonly session: Session,
-    /** What the group said of it last. */
+    /** The cluster's response to the reservation. */
     readonly said: Said,
   ) {}
 
-  /** Gives the place up, or the turn if it was granted. */
+  /** Leaves the queue, or releases the turn if it has already been granted. */
   async cancel(): Promise<void> {
     const path = `/turns/${this.seq}?session=${this.session.number}`
     await quietly(this.session.ask('DELETE', path, { key: this.key }))
@@ -116,8 +116,8 @@ class Session {
 }
 
 /**
- * A client of a Botmesh group. It has the methods of the Redis edition's `Coordinator`, so a bot
- * takes it as `coordination: { coordinator: new Mesh(…) }`.
+ * A client for a Botmesh cluster. It implements the `Coordinator` interface of the Redis-based
+ * Botmesh for TypeScript, so such a bot can use `coordination: { coordinator: new Mesh(…) }`.
  */
 export class Mesh {
   readonly replicaId: string
@@ -140,8 +140,8 @@ export class Mesh {
   }
 
   /**
-   * Opens the session, so that a wrong address or secret shows at once. After `stop()`, the client
-   * can be used again.
+   * Opens the session, which detects a wrong address or secret early. Call it again to reuse the
+   * client after `stop()`.
    */
   async start(): Promise<void> {
     this.#stopped = false
@@ -149,8 +149,8 @@ export class Mesh {
   }
 
   /**
-   * Ends the session, and with it all that is still held. Who waits gets `LeaseLostError`. Until then
-   * the process is kept alive.
+   * Ends the session and everything that it holds. Waiting calls reject with `LeaseLostError`. An
+   * open session keeps the process alive until you call this method.
    */
   async stop(): Promise<void> {
     this.#stopped = true
@@ -169,8 +169,8 @@ export class Mesh {
   }
 
   /**
-   * Runs `work` under a chat's turn, in the order in which this program and others asked. Rejects
-   * with `LeaseLostError` at the moment the turn is lost: hand `turn.signal` to what should stop.
+   * Waits for a chat's turn, then runs `work`. Turns are granted in request order. Rejects with
+   * `LeaseLostError` as soon as the turn is lost. Pass `turn.signal` to work that should stop then.
    */
   async withTurn<T>(
     key: string,
@@ -181,7 +181,7 @@ export class Mesh {
     let ticket: Ticket | undefined
     const why = (): string =>
       ticket === undefined
-        ? `it got no place in its queue within ${maxWaitMs} ms: ${this.#nodes.obstacle(key)}`
+        ? `could not join the queue within ${maxWaitMs} ms: ${this.#nodes.obstacle(key)}`
         : tooLate(maxWaitMs)
     const turn = await this.#wait(key, { ...options, maxWaitMs }, why, async (signal) => {
       signal.throwIfAborted()
@@ -191,7 +191,7 @@ export class Mesh {
     return await turn.run(() => work(turn))
   }
 
-  /** Takes a place in a chat's queue. Places are in the order of the calls. */
+  /** Joins a chat's queue. Positions are assigned in call order. */
   reserve(key: string): Promise<Ticket> {
     const chat = canonical(key)
     const asked = this.#reserve(key, chat, this.#asked.get(chat))
@@ -203,7 +203,7 @@ export class Mesh {
     return asked
   }
 
-  /** Waits for the turn of a place in the queue. If it gives up, the place is given back. */
+  /** Waits for a ticket's turn. If the wait fails or is aborted, the ticket is cancelled. */
   async acquireTurn(ticket: Ticket, options: WaitOptions = {}): Promise<Turn> {
     const why = (): string => tooLate(options.maxWaitMs)
     return await this.#wait(ticket.key, options, why, (signal) => this.#granted(ticket, signal))
@@ -231,7 +231,7 @@ export class Mesh {
     return this.#report(turn, session.lease)
   }
 
-  /** The right to do a named job; `null` if another has it, in this program or elsewhere. */
+  /** Becomes the leader for `name`, or returns `null` if any caller or process already is. */
   async tryLead(name: string): Promise<Lead | null> {
     return this.#led(await this.#take(name, this.#lead(name)))
   }
@@ -260,7 +260,7 @@ export class Mesh {
     }
   }
 
-  /** The right to do a named job, once nobody else has it. */
+  /** Waits to become the leader for `name`. */
   async lead(name: string, options: WaitOptions = {}): Promise<Lead> {
     const follows = (): void => this.#emit('follower', { name })
     return this.#led(await this.#onceFree(name, options, () => this.#lead(name), follows))
@@ -271,7 +271,10 @@ export class Mesh {
     return lead
   }
 
-  /** A lock; `null` if another has it. Renewed while held; `ttlMs`: how it outlives a crash. */
+  /**
+   * Acquires a distributed lock, or returns `null` if it is already held. The lock is renewed while
+   * it is held, and expires within `ttlMs` of a crash (30 s by default).
+   */
   async tryLock(key: string, ttlMs?: number): Promise<Held | null> {
     return await this.#take(key, this.#lock(key, ttlMs))
   }
@@ -302,7 +305,7 @@ export class Mesh {
     }
   }
 
-  /** Runs `work` under a lock, once it is free. */
+  /** Waits for a distributed lock, runs `work`, and releases the lock. */
   async withLock<T>(
     key: string,
     work: (lock: Held) => Promise<T>,
@@ -312,12 +315,12 @@ export class Mesh {
     return await lock.run(() => work(lock))
   }
 
-  /** A value that several may write. Under a turn use the turn's own `checkpoint`. */
+  /** Returns the checkpoint for `key`. During a turn, use `turn.checkpoint` instead. */
   checkpoint(key: string): Checkpoint {
     return new Checkpoint(this.#nodes, canonical(key))
   }
 
-  /** Calls `listener` at each such event; returns what ends that. */
+  /** Adds an event listener, and returns a function that removes it. */
   on<E extends keyof MeshEvents>(event: E, listener: (payload: MeshEvents[E]) => void): () => void {
     const listeners = this.#listeners.get(event) ?? new Set()
     this.#listeners.set(event, listeners.add(listener))
@@ -387,7 +390,7 @@ export class Mesh {
   ): Promise<H> {
     const left = within(maxWaitMs)
     const why = (otherwise?: string): string =>
-      `it was not free within ${maxWaitMs} ms: ${this.#nodes.obstacle(key, otherwise)}`
+      `not acquired within ${maxWaitMs} ms: ${this.#nodes.obstacle(key, otherwise)}`
     // What is asked for is given the time to be answered, however short the wait.
     const options = { maxWaitMs: maxWaitMs + ATTEMPT_MS, ...(signal && { signal }) }
     return await this.#wait(key, options, why, async (ending) => {
@@ -404,7 +407,7 @@ export class Mesh {
           if (!passes || left() <= 0) throw error
         }
         if (left() <= 0) {
-          throw new CoordinationUnavailableError(key, 'timeout', why('another has it'))
+          throw new CoordinationUnavailableError(key, 'timeout', why('another caller holds it'))
         }
         await sleep(Math.min(left(), RETRY_MS * (0.5 + Math.random() / 2)), ending)
       }
@@ -452,7 +455,7 @@ function nullIfHeld(error: unknown): null {
 }
 
 function tooLate(maxWaitMs: number | undefined): string {
-  return `its turn did not come within ${String(maxWaitMs)} ms: others are before it`
+  return `the turn was not granted within ${String(maxWaitMs)} ms: other callers are ahead`
 }
 
 /** What `taking` brings. If `signal` aborts first, it is given back as soon as it is there. */

@@ -55,14 +55,14 @@ export class Nodes {
     const listed = typeof nodes === 'string' ? nodes.split(',') : nodes
     this.#urls = listed.map((url) => url.trim()).filter((url) => url !== '').map(origin)
     if (this.#urls.length === 0) {
-      throw new TypeError('name the cluster address of at least one node: http://HOST:9101')
+      throw new TypeError('no nodes specified: pass at least one address, such as http://HOST:9101')
     }
     this.#secret = inUse(secret)
     this.#base = `/v1/${encodeURIComponent(prefix)}`
   }
 
   /** What keeps a request for `key` from being done, for the error of one who waits for it. */
-  obstacle(key: string, otherwise = 'no node has answered yet'): string {
+  obstacle(key: string, otherwise = 'no node has responded yet'): string {
     const told = new Map(Array.from(this.#told, ([request, why]) => [request.key, why]))
     // Most need a session first.
     return told.get(key) ?? told.get('session') ?? otherwise
@@ -86,7 +86,7 @@ export class Nodes {
     if (request.body !== undefined) headers['content-type'] = 'application/json'
     const body = request.body === undefined ? null : JSON.stringify(request.body)
     let full = false
-    let why = 'there was no time to ask'
+    let why = 'the timeout expired before a request was sent'
     let index = this.#first
     for (let tried = 1, left = request.left(); left > 0; tried += 1, left = request.left()) {
       const url = this.#urls[index] ?? ''
@@ -102,7 +102,7 @@ export class Nodes {
           request.signal,
         )
         if (status < 300) return { said, etag }
-        why = `${url} says: ${String(said['message'] ?? status)}`
+        why = `${url} responded: ${String(said['message'] ?? status)}`
         if (!AGAIN.includes(status)) throw refusal(request.key, status, said)
         pause = Number(said['retry_after_ms'] ?? PAUSE_MS)
         full = status === 429
@@ -124,8 +124,8 @@ export class Nodes {
     // A group that is full runs well.
     const hint = full
       ? ''
-      : ': do a majority of the nodes run, and are these their cluster addresses?'
-    const reason = `no node could do it in time (${why})${hint}`
+      : '; check that a majority of the nodes is up and that these are cluster addresses'
+    const reason = `no node completed the request in time (${why})${hint}`
     throw new CoordinationUnavailableError(request.key, 'unavailable', reason)
   }
 }
@@ -135,7 +135,7 @@ function inUse(secrets: string): string {
   const secret = secrets.split('\n').map((line) => line.trim()).find((line) => line !== '') ?? ''
   if (!/^[!-~]+$/.test(secret)) {
     // It says nothing of what was given: that may be most of a secret.
-    throw new TypeError("give the text of the cluster secret's file: printable ASCII, no blanks")
+    throw new TypeError('invalid cluster secret: expected printable ASCII without whitespace')
   }
   return secret
 }
@@ -147,7 +147,7 @@ function origin(address: string): string {
   } catch {
     // Said below.
   }
-  throw new TypeError(`"${address}" is no node's address: write http://HOST:PORT`)
+  throw new TypeError(`invalid node address "${address}": use http://HOST:PORT`)
 }
 
 /** Sends a request once. */
@@ -158,7 +158,7 @@ async function attempt(
   signal: AbortSignal | undefined,
 ): Promise<Answer & { status: number }> {
   const ending = new AbortController()
-  const end = (): void => ending.abort(new Error(`no answer within ${Math.round(timeMs)} ms`))
+  const end = (): void => ending.abort(new Error(`no response within ${Math.round(timeMs)} ms`))
   const timer = setTimeout(end, timeMs)
   signal?.addEventListener('abort', end)
   try {
@@ -181,7 +181,7 @@ function parse(text: string): Said {
     return text === '' ? {} : (JSON.parse(text) as Said)
   } catch {
     // From a proxy, say.
-    return { message: 'no JSON' }
+    return { message: 'the response is not JSON' }
   }
 }
 
