@@ -123,7 +123,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// A clock that moves only when told to.
+/// A clock for tests that moves only when you advance it.
 ///
 /// ```
 /// use std::time::Duration;
@@ -150,14 +150,14 @@ struct Manual {
 const MANUAL_EPOCH_MS: u64 = 1_767_225_600_000;
 
 impl ManualClock {
-    /// A clock that shows an hour after boot.
+    /// Creates a clock that starts one hour after boot.
     pub fn new() -> Self {
         let clock = Self::default();
         clock.inner.lock().elapsed = Duration::from_secs(3600);
         clock
     }
 
-    /// Moves the clock on and wakes whoever slept until then.
+    /// Advances the clock and wakes the tasks whose deadlines have passed.
     pub fn advance(&self, by: Duration) {
         let due = {
             let mut inner = self.inner.lock();

@@ -101,22 +101,24 @@ pub enum Kind {
 #[non_exhaustive]
 pub enum DecodeError {
     /// Shorter than an envelope.
-    #[error("{len} bytes are too few for a record")]
+    #[error("a record of {len} bytes is too short")]
     Short {
         /// How many there are.
         len: usize,
     },
     /// Another program's, or damaged.
-    #[error("this is no record of ours")]
+    #[error("not a Botmesh record")]
     Magic,
     /// Written by a newer program.
-    #[error("format {found} is newer than this program reads ({FORMAT}); use a newer one")]
+    #[error(
+        "record format {found} is newer than this program supports ({FORMAT}); upgrade Botmesh"
+    )]
     Version {
         /// The record's format.
         found: u8,
     },
     /// In a place where another kind belongs.
-    #[error("a record of kind {expected:?} was expected, kind {found} is there")]
+    #[error("expected a record of kind {expected:?}, found kind {found}")]
     Kind {
         /// What belongs here.
         expected: Kind,
@@ -124,7 +126,7 @@ pub enum DecodeError {
         found: u8,
     },
     /// Damaged.
-    #[error("the checksum does not match: {expected:08x} is stored, the bytes have {found:08x}")]
+    #[error("checksum mismatch: stored {expected:08x}, computed {found:08x}")]
     Checksum {
         /// The stored one.
         expected: u32,
@@ -132,13 +134,13 @@ pub enum DecodeError {
         found: u32,
     },
     /// The checksum is right and the payload is not: written by a program that knew more.
-    #[error("the record does not decode: {why}")]
+    #[error("failed to decode the record: {why}")]
     Payload {
         /// What the decoder says.
         why: String,
     },
     /// More bytes than the value has.
-    #[error("{left} bytes are left over behind the record")]
+    #[error("{left} unexpected bytes after the record")]
     Trailing {
         /// How many.
         left: usize,
@@ -265,7 +267,7 @@ where
         }
     }
     if NESTED.get() >= NESTED_MAX {
-        return Err(D::Error::custom("values stand too deep in one another"));
+        return Err(D::Error::custom("values are nested too deeply"));
     }
     NESTED.set(NESTED.get() + 1);
     let _level = Level;

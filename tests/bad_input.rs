@@ -402,7 +402,7 @@ async fn k5_a_node_with_a_wrong_secret_is_not_let_in() {
     cluster.nodes[second].start(&["--join", &first]);
     // It may go on asking, since a secret is sometimes mended on the other side; but it says why.
     let until = Instant::now() + 15 * SECOND;
-    while !cluster.nodes[second].printed().contains("another cluster secret") {
+    while !cluster.nodes[second].printed().contains("use the same cluster secret") {
         assert!(Instant::now() < until, "{}", cluster.nodes[second].printed());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

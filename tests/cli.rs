@@ -419,11 +419,8 @@ async fn k1_the_verbs_show_yield_and_leave() {
     let refused =
         ask(&["status", "--cluster", &up.cluster(1), "--secret-file", wrong.to_str().unwrap()]);
     let (code, text) = failure(&refused);
-    assert!(code == 6 && text.contains("another cluster secret"), "{code} {text}");
-    assert!(
-        text.contains("--secret-file") && text.matches("another authority").count() == 1,
-        "{text}"
-    );
+    assert!(code == 6 && text.contains("use the same cluster secret"), "{code} {text}");
+    assert!(text.contains("--secret-file") && text.matches("untrusted CA").count() == 1, "{text}");
     let silent = up.root.path().join("data/secret");
     let nobody =
         ask(&["status", "--cluster", "127.0.0.1:1", "--secret-file", silent.to_str().unwrap()]);

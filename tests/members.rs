@@ -412,7 +412,10 @@ async fn m5_a_directory_of_a_newer_version_is_refused_and_left_alone() {
         assert_eq!(ended.code(), Some(7), "{}", cluster.nodes[0].printed());
     }
     let said = cluster.nodes[0].printed();
-    assert!(said.contains("level 99") && said.contains("Install the newer version"), "{said}");
+    assert!(
+        said.contains("protocol version 99") && said.contains("Install the newer version"),
+        "{said}"
+    );
     assert!(!dir.join("quarantine").exists(), "{said}");
     assert!(dir.join("identity").exists(), "{said}");
 }

@@ -19,18 +19,18 @@ use sha2::{Digest, Sha256};
 use crate::clock::BootInstant;
 use crate::types::Prefix;
 
-/// The largest file that is kept.
+/// The maximum size of a stored file, in bytes.
 pub const BLOB_BYTES_MAX: usize = 50 * 1024 * 1024;
 
 /// How long a file stays that nothing names: whoever stores one names it after that.
 pub(crate) const UNNAMED_FOR: Duration = Duration::from_secs(3_600);
 
-/// Names a file by its bytes (SHA-256).
+/// The id of a stored file: the SHA-256 digest of its content.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BlobId([u8; 32]);
 
 impl BlobId {
-    /// The name of these bytes.
+    /// Computes the id of a file with this content.
     pub fn of(bytes: &[u8]) -> Self {
         Self(Sha256::digest(bytes).into())
     }
@@ -55,9 +55,9 @@ impl fmt::Debug for BlobId {
     }
 }
 
-/// Not the name of a file.
+/// An error returned when a string is not a valid [`BlobId`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a file's name has 64 hexadecimal digits")]
+#[error("a file id must have 64 hexadecimal digits")]
 pub struct NoBlobId;
 
 impl FromStr for BlobId {
@@ -75,11 +75,11 @@ impl FromStr for BlobId {
     }
 }
 
-/// Why a file was not kept, or not found.
+/// An error returned when a file cannot be stored or loaded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub struct BlobError {
-    /// Why, and what to do.
+    /// A description of the problem and its fix.
     pub why: String,
 }
 

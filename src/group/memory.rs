@@ -28,10 +28,10 @@ use crate::machine::{Batch, BatchReply, ClientId, Command, Effect, LEVEL, Limits
 use crate::task;
 use crate::types::{NodeId, Prefix};
 
-/// A group in this process. Cheap to clone: clones are the same group.
+/// An in-memory substitute for a cluster, within one process. Clones are handles to the same hub.
 ///
-/// Bots whose coordinators share a hub coordinate like replicas of a Raft group (guarantee I1); a bot
-/// without coordination has one of its own. Nothing of it survives the process.
+/// Bots whose coordinators share a hub behave like replicas in a Raft cluster. A bot without
+/// coordination has a private hub. All data is lost when the process exits.
 ///
 /// ```
 /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -90,22 +90,23 @@ impl fmt::Debug for MemoryHub {
 }
 
 impl MemoryHub {
-    /// A hub with the default limits, on this machine's clock.
+    /// Creates a hub with the default limits and the system clock.
     pub fn new() -> Self {
         Self::with(Limits::default(), SystemClock::shared())
     }
 
-    /// A hub with these limits, on this machine's clock.
+    /// Creates a hub with custom limits and the system clock.
     pub fn with_limits(limits: Limits) -> Self {
         Self::with(limits, SystemClock::shared())
     }
 
-    /// A hub on this clock; give a [`crate::clock::ManualClock`] to decide when leases end.
+    /// Creates a hub with a custom clock. Pass a [`ManualClock`](crate::clock::ManualClock) to
+    /// control when leases expire.
     pub fn with_clock(clock: impl Clock) -> Self {
         Self::with(Limits::default(), Arc::new(clock))
     }
 
-    /// A hub with these limits, on this clock.
+    /// Creates a hub with custom limits and a custom clock.
     pub fn with(limits: Limits, clock: Arc<dyn Clock>) -> Self {
         let mut machine = Machine::new(limits);
         // It has no older program to wait for.
@@ -123,12 +124,13 @@ impl MemoryHub {
         }
     }
 
-    /// Entries applied so far: what something costs is told by their number before and after.
+    /// Returns the number of entries applied so far. Compare it before and after an operation to
+    /// count that operation's commits.
     pub fn applied(&self) -> u64 {
         self.inner.state.lock().index
     }
 
-    /// As the handle that coordinators and stores stand on.
+    /// Returns the hub as the trait object that stores and coordinators are built from.
     pub fn as_group(&self) -> Arc<dyn Group> {
         Arc::new(self.clone())
     }

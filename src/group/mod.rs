@@ -32,47 +32,49 @@ pub use reads::{FromQueryResult, Query, QueryResult, RemoteMachine, SessionReads
 pub(crate) use reads::{fetch, read_or_query, read_session, wait_for_change};
 pub use wakeups::{SessionEvent, SessionEvents, Topic, Waiter, Wakeups};
 
-/// Why the group cannot be asked at the moment.
+/// The reason why the cluster is temporarily unavailable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unavailable {
-    /// No leader is known, or a majority does not answer.
+    /// No leader is known, or a majority of voters is unreachable.
     #[error("no quorum: {}", no_quorum(*reachable, *voters))]
     NoQuorum {
-        /// Voters that answer, this node included.
+        /// The number of reachable voters, including this node.
         reachable: usize,
-        /// Voters of the group.
+        /// The total number of voters.
         voters: usize,
     },
-    /// The deadline passed first.
-    #[error("the group did not answer within {waited:?}; ask again")]
+    /// The request timed out.
+    #[error("the cluster did not respond within {waited:?}; retry the request")]
     Timeout {
-        /// How long was waited.
+        /// How long the request waited.
         waited: Duration,
     },
-    /// Too much is waiting at this node; it sheds at the door (guarantee M3).
-    #[error("this node has {waiting} commands waiting; ask again later or ask another node")]
+    /// This node has too many commands waiting and is shedding load.
+    #[error(
+        "this node is overloaded with {waiting} commands waiting; retry later or use another node"
+    )]
     Overloaded {
-        /// Commands waiting.
+        /// The number of commands waiting.
         waiting: usize,
     },
-    /// Not every voter's program understands the command (guarantee M5); all that is older goes on.
+    /// A voter runs a version that does not support the command. Older commands still work.
     #[error(
-        "it needs a program of level {needs} on every voting node, and node {node} has announced \
-         level {knows}: start the newer version there, then ask again"
+        "the command requires protocol version {needs} on every voter, but node {node} supports \
+         version {knows}; upgrade that node and retry"
     )]
     TooNew {
-        /// The command's level.
+        /// The protocol version that the command requires.
         needs: u32,
-        /// A voter that is below it.
+        /// A voter that does not support that version.
         node: NodeId,
-        /// What it has announced; the lowest level where it has said nothing.
+        /// The version that the voter reported, or the lowest version if it has not reported one.
         knows: u32,
     },
-    /// This node is shutting down, or is not (yet, any more) a member.
-    #[error("this node does not serve: {why}")]
+    /// This node is shutting down or is not a cluster member.
+    #[error("this node is unavailable: {why}")]
     NotServing {
-        /// Why.
+        /// The cause of the failure.
         why: String,
     },
 }
@@ -80,10 +82,10 @@ pub enum Unavailable {
 /// A majority may answer and yet nobody lead: between two leaders.
 fn no_quorum(reachable: usize, voters: usize) -> String {
     let advice = match reachable * 2 > voters {
-        true => "they have no leader yet; ask again",
+        true => "no leader has been elected yet, so retry shortly",
         false => "start or reconnect the others",
     };
-    format!("{reachable} of {voters} voters answer; {advice}")
+    format!("{reachable} of {voters} voters are reachable; {advice}")
 }
 
 /// Why a command has no answer.

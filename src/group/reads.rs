@@ -345,7 +345,8 @@ pub(crate) async fn read_or_query<T: FromQueryResult>(
     let Some(remote) = group.remote_machine() else { return Ok(look(group, local)) };
     let result = remote.query(query(), deadline).await?;
     T::from_result(result).ok_or_else(|| Unavailable::NotServing {
-        why: "it answered with the result of another query; this is a defect".to_owned(),
+        why: "the node returned the result of a different query; this is a bug in Botmesh"
+            .to_owned(),
     })
 }
 

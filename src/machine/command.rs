@@ -88,14 +88,14 @@ pub struct RowKey {
     pub key: String,
 }
 
-/// The condition of a compare-and-set.
+/// The precondition of a compare-and-set write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expect {
-    /// Whatever is there.
+    /// The write is unconditional.
     Any,
-    /// Nothing may be there.
+    /// The row must not exist.
     Absent,
-    /// Exactly this revision.
+    /// The row must have exactly this revision.
     Revision(Revision),
 }
 
@@ -223,35 +223,36 @@ pub enum Op {
     },
 }
 
-/// A reply on its way out.
+/// A reply to add to a chat's outbox.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Outgoing {
-    /// Stable id: the same step run again makes the same id.
+    /// The reply's stable id. Replaying a step produces the same id.
     pub id: String,
-    /// Id of the message that caused it.
+    /// The id of the message that caused this reply.
     pub in_reply_to: String,
-    /// The provider's own format (JSON).
+    /// The reply's content, as JSON in the provider's format.
     #[serde(with = "serde_bytes")]
     pub body: Vec<u8>,
-    /// Orders the sends of one fence.
+    /// The reply's sequence number among those with the same fencing token.
     pub turn_seq: u64,
-    /// `true`: a transport has to send it, and the outbox keeps it until [`Command::MarkSent`].
-    /// `false`: being listed is all (web chat, generic webhook without a reply URL).
+    /// Whether a provider must send the reply. If `true`, the outbox retains it until it is marked
+    /// as sent. If `false`, it is only listed, as for the web chat or a webhook without a reply
+    /// URL.
     pub deliver: bool,
-    /// How many entries of this chat stay listed after they were sent.
+    /// How many of this chat's entries remain listed after they are sent.
     pub keep: u32,
 }
 
-/// One message to journal.
+/// An incoming message to add to the journal.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Admit {
-    /// The provider's id; with `channel` what is deduplicated.
+    /// The platform's id for the message. Messages are deduplicated by `channel` and `id`.
     pub id: String,
-    /// The provider.
+    /// The id of the provider that received the message.
     pub channel: String,
-    /// The chat's canonical string.
+    /// The chat key in canonical form.
     pub chat: String,
-    /// The message (JSON).
+    /// The message, encoded as JSON.
     #[serde(with = "serde_bytes")]
     pub body: Vec<u8>,
 }

@@ -43,7 +43,10 @@ pub(crate) fn decode_borrowed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result
     let (value, read) = bincode::serde::borrow_decode_from_slice(bytes, config())
         .map_err(|error| LoadError::Corrupt(error.to_string()))?;
     if read != bytes.len() {
-        return Err(LoadError::Corrupt(format!("{} bytes too many", bytes.len() - read)));
+        return Err(LoadError::Corrupt(format!(
+            "{} unexpected trailing bytes",
+            bytes.len() - read
+        )));
     }
     Ok(value)
 }

@@ -103,7 +103,7 @@ impl Index {
         }
         for (incarnation, _) in tables.ending_sessions.iter() {
             if index.holdings.insert(*incarnation, Holdings::default()).is_some() {
-                return corrupt("a session lives and has ended");
+                return corrupt("a session is both live and ended");
             }
         }
         index.build_queues(tables)?;
@@ -120,7 +120,7 @@ impl Index {
         let seen = tables.seen.iter().map(|(id, seen)| (seen.order, id));
         match Arrivals::of(seen, tables.meta.seen) {
             Some(arrivals) => index.seen = arrivals,
-            None => return corrupt("message ids are numbered as none can be"),
+            None => return corrupt("invalid sequence numbers for message ids"),
         }
         for (key, task) in tables.tasks.iter() {
             index.due.insert((key.prefix, task.due_ms, key.clone()));
@@ -129,21 +129,21 @@ impl Index {
             match live.and_then(|session| index.holdings.get_mut(&session)) {
                 Some(holdings) => drop(holdings.claims.insert(key.clone())),
                 None if task.claimed_by.is_some() => {
-                    return corrupt("a task is claimed by a dead session");
+                    return corrupt("a task is claimed by an ended session");
                 }
                 None => {}
             }
         }
         for (key, reply) in tables.keyed.iter() {
             let Some(prefix) = tables.prefixes.get(&key.prefix) else {
-                return corrupt("an idempotency key has an unknown prefix");
+                return corrupt("an idempotency key has an unknown namespace");
             };
             index.keyed_ends.insert((reply.expires_ms, key.clone()));
             *index.keyed_counts.entry(prefix.id).or_default() += 1;
         }
         index.build_processes(tables)?;
         if tables.interrupted.iter().any(|(key, _)| !tables.journal.contains(key)) {
-            return corrupt("a message was interrupted that is not in the journal");
+            return corrupt("an interrupted message is missing from the journal");
         }
         Ok(index)
     }
@@ -152,12 +152,12 @@ impl Index {
         for (number, process) in tables.dead_processes.iter() {
             self.deaths.insert(*number, *process);
             if self.dead_processes.insert(*process, *number).is_some() {
-                return corrupt("a process died twice");
+                return corrupt("a process is recorded as dead twice");
             }
         }
         for (session, process) in tables.processes.iter() {
             if !tables.sessions.contains(session) || self.dead_processes.contains_key(process) {
-                return corrupt("a process has a dead session, or is dead and has one");
+                return corrupt("a process has an ended session, or a dead process has a session");
             }
             self.processes.entry(*process).or_default().insert(*session);
         }
@@ -175,7 +175,7 @@ impl Index {
             ticket.queue = shared.clone();
             match ticket.owner.map(|owner| self.holdings.get_mut(&owner)) {
                 Some(Some(holdings)) => drop(holdings.tickets_of(shared.kind).insert(key)),
-                Some(None) => return corrupt("a ticket is a dead session's"),
+                Some(None) => return corrupt("a ticket belongs to an ended session"),
                 None => drop(self.orphans.insert(key)),
             }
             if shared.kind == QueueKind::Turn {
@@ -188,7 +188,7 @@ impl Index {
         }
         for (key, queue) in tables.queues.iter() {
             if queue.line.is_empty() != (queue.idle > 0) {
-                return corrupt("a queue is idle with tickets, or neither");
+                return corrupt("a queue's idle flag does not match its tickets");
             }
             if queue.idle == 0 && key.kind == QueueKind::Lead {
                 self.leads.insert(key.clone());
@@ -197,11 +197,11 @@ impl Index {
         let idle = tables.queues.iter().filter(|(_, queue)| queue.idle > 0);
         match IdleQueues::of(idle.map(|(key, queue)| (queue.idle, key.clone())), tables.meta.idle) {
             Some(idle) => self.idle = idle,
-            None => return corrupt("idle queues are numbered as none can be"),
+            None => return corrupt("invalid sequence numbers for idle queues"),
         }
         match tables.kept.iter().all(|(queue, _)| tables.queues.contains(queue)) {
             true => Ok(()),
-            false => corrupt("a fence goes on in no queue"),
+            false => corrupt("a retained fencing token has no queue"),
         }
     }
 
@@ -213,7 +213,7 @@ impl Index {
             let chat = Arc::new(chat);
             match outbox.owner.map(|owner| self.holdings.get_mut(&owner)) {
                 Some(Some(holdings)) => drop(holdings.outboxes.insert(chat.clone())),
-                Some(None) => return corrupt("an outbox is a dead session's"),
+                Some(None) => return corrupt("an outbox belongs to an ended session"),
                 None if outbox.sent < outbox.last => {
                     self.orphan_outboxes.insert(chat.clone());
                 }

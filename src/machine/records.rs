@@ -6,39 +6,40 @@ use super::command::{QueueKey, SessionKind};
 use super::reply::Grant;
 use crate::types::{Fence, Incarnation, NodeId, Prefix, Revision, TicketId};
 
-/// The bounds of a machine (guarantee M3). Part of the replicated state: every node applies alike. A machine
-/// begins with the default ones, which therefore never change; others come by [`Command::SetLimits`].
+/// Cluster-wide limits. They are part of the replicated state, so every node enforces the same
+/// values.
 ///
-/// [`Command::SetLimits`]: super::command::Command::SetLimits
+/// A new cluster starts with the defaults, which are therefore the same in every version. Set other
+/// values with [`NodeOptions::machine`](crate::raft::NodeOptions::machine).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// Shortest lease granted, in ms.
+    /// The minimum lease duration, in milliseconds.
     pub lease_ms_min: u64,
-    /// Longest lease granted, in ms.
+    /// The maximum lease duration, in milliseconds.
     pub lease_ms_max: u64,
-    /// Tickets in one queue.
+    /// The maximum number of tickets in one queue.
     pub tickets_per_queue_max: u32,
-    /// Live sessions, locks included.
+    /// The maximum number of live sessions, including lock sessions.
     pub sessions_max: u32,
-    /// Idle queues whose last holder is remembered (guarantee I2).
+    /// The maximum number of idle queues whose last holder is remembered.
     pub idle_keys_max: u32,
-    /// Message ids remembered for deduplication.
+    /// The maximum number of message ids retained for deduplication.
     pub dedupe_ids_max: u32,
-    /// How long a message id is remembered, in ms.
+    /// How long a message id is retained, in milliseconds.
     pub dedupe_ms: u64,
-    /// Remembered idempotency keys of one prefix.
+    /// The maximum number of idempotency keys per namespace.
     pub idempotency_keys_max: u32,
-    /// How long an idempotency key is remembered, in ms.
+    /// How long an idempotency key is retained, in milliseconds.
     pub idempotency_ms: u64,
-    /// Times a message is granted before it becomes a dead letter.
+    /// The maximum number of attempts before a message becomes a dead letter.
     pub attempts_max: u32,
-    /// Unsent entries of one chat's outbox.
+    /// The maximum number of unsent entries in one chat's outbox.
     pub outbox_unsent_max: u32,
-    /// Dead letters kept per prefix, oldest dropped first.
+    /// The maximum number of dead letters per namespace. The oldest is dropped first.
     pub dead_letters_max: u32,
-    /// Distinct prefixes.
+    /// The maximum number of namespaces.
     pub prefixes_max: u32,
-    /// Machine-time distance of two marks, in ms.
+    /// The interval between state hashes, in milliseconds of cluster time.
     pub mark_every_ms: u64,
 }
 
@@ -64,7 +65,12 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Refuses bounds that nothing fits into, and says which.
+    /// Validates the limits.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message naming the limit if one that must be positive is zero, or if
+    /// `lease_ms_min` exceeds `lease_ms_max`.
     pub fn check(&self) -> Result<(), String> {
         let at_least_one = [
             ("tickets_per_queue_max", u64::from(self.tickets_per_queue_max)),
@@ -73,24 +79,24 @@ impl Limits {
             ("prefixes_max", u64::from(self.prefixes_max)),
         ];
         if let Some((name, _)) = at_least_one.iter().find(|(_, bound)| *bound == 0) {
-            return Err(format!("the bound {name} is 0; give at least 1"));
+            return Err(format!("the limit {name} is 0; it must be at least 1"));
         }
         if self.lease_ms_min > self.lease_ms_max {
-            return Err("the bound lease_ms_min is above lease_ms_max".to_owned());
+            return Err("the limit lease_ms_min must not exceed lease_ms_max".to_owned());
         }
         Ok(())
     }
 }
 
-/// A row as it is read.
+/// A row read from the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
-    /// The value.
+    /// The stored value.
     #[serde(with = "serde_bytes")]
     pub value: Vec<u8>,
-    /// Its version.
+    /// The row's revision, for compare-and-set.
     pub revision: Revision,
-    /// When it ends, ms of machine time.
+    /// When the row expires, in milliseconds of cluster time, or `None` if it never does.
     pub expires_ms: Option<u64>,
 }
 
@@ -140,77 +146,77 @@ pub struct SessionView {
     pub seq: u64,
 }
 
-/// A journaled message.
+/// An incoming message stored in the journal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JournalRecord {
-    /// The provider's id of the message.
+    /// The platform's id for the message.
     pub id: String,
-    /// The provider.
+    /// The id of the provider that received the message.
     pub channel: String,
-    /// The chat's canonical string.
+    /// The chat key in canonical form.
     pub chat: String,
-    /// The message (JSON).
+    /// The message, encoded as JSON.
     #[serde(with = "serde_bytes")]
     pub body: Vec<u8>,
-    /// How often it was granted and returned.
+    /// How many attempts to handle the message have ended without completing it.
     pub attempts: u32,
 }
 
-/// One entry of a chat's outbox.
+/// A reply stored in a chat's outbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutboxEntry {
-    /// Consecutive per chat, from 1.
+    /// The entry's position in its chat's outbox. Numbers are consecutive and start at 1.
     pub number: u64,
-    /// Stable id.
+    /// The reply's id, which stays the same across retries.
     pub id: String,
-    /// Id of the message that caused it.
+    /// The id of the message that caused this reply.
     pub in_reply_to: String,
-    /// The provider's own format (JSON).
+    /// The reply's content, as JSON in the provider's format.
     #[serde(with = "serde_bytes")]
     pub body: Vec<u8>,
-    /// The fence it was written under.
+    /// The fencing token under which the reply was written.
     pub fence: u64,
-    /// Orders the sends of one fence.
+    /// The reply's sequence number among those with the same fencing token.
     pub turn_seq: u64,
-    /// Whether a transport still has to send it.
+    /// Whether a provider still has to send the reply.
     pub unsent: bool,
-    /// How many entries of this chat stay listed.
+    /// How many of this chat's entries remain listed after they are sent.
     pub keep: u32,
 }
 
-/// What a session has to send next in a chat.
+/// The replies that a session must send next in a chat.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnsentReplies {
-    /// In order.
+    /// The unsent entries, in order.
     pub entries: Vec<OutboxEntry>,
-    /// The numbers of entries that may have gone out already: a session had them that died, or that was made to give
-    /// them up.
+    /// The numbers of entries that may already have been sent, by a session that crashed or lost
+    /// ownership of the outbox.
     pub in_doubt: Vec<u64>,
 }
 
-/// A message given up.
+/// A message that was set aside after it used up its attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetter {
-    /// The ticket it had.
+    /// The ticket that identifies the message.
     pub ticket: TicketId,
-    /// The record.
+    /// The stored message.
     pub record: JournalRecord,
 }
 
-/// A scheduled task as it is read.
+/// A scheduled task read from the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskView {
-    /// Its id.
+    /// The task's id.
     pub id: String,
-    /// Next due instant, ms.
+    /// When the task is next due, in milliseconds since the Unix epoch.
     pub due_ms: u64,
-    /// Who claimed the occurrence.
+    /// The session that has claimed the current occurrence, if any.
     pub claimed_by: Option<Incarnation>,
-    /// The fence of the last claim.
+    /// The fencing token of the last claim.
     pub fence: Fence,
-    /// How often the occurrence was claimed.
+    /// How many times the current occurrence has been claimed.
     pub attempt: u32,
-    /// Its owner's data.
+    /// The task's payload.
     #[serde(with = "serde_bytes")]
     pub body: Vec<u8>,
 }
@@ -220,12 +226,12 @@ pub struct TaskView {
 #[non_exhaustive]
 pub enum LoadError {
     /// Reading failed.
-    #[error("reading the stored state failed: {0}")]
+    #[error("failed to read the stored state: {0}")]
     Io(#[from] std::io::Error),
     /// The bytes are not a state.
-    #[error("the stored state does not decode: {0}")]
+    #[error("the stored state is corrupt: {0}")]
     Corrupt(String),
     /// A newer program wrote them.
-    #[error("a newer program wrote the stored state: {0}")]
+    #[error("the stored state was written by a newer version: {0}")]
     Newer(String),
 }

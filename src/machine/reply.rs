@@ -46,41 +46,41 @@ pub struct Holder {
     pub fence: Option<Fence>,
 }
 
-/// Which bound was met (guarantee M3).
+/// The limit that was reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Limit {
     /// Tickets waiting in one queue.
     TicketsPerQueue,
     /// Live sessions.
     Sessions,
-    /// Remembered idempotency keys of a prefix.
+    /// Idempotency keys in one namespace.
     IdempotencyKeys,
-    /// Bytes of a key.
+    /// The size of a key.
     KeyBytes,
-    /// Bytes of a value.
+    /// The size of a value.
     ValueBytes,
-    /// Prefixes.
+    /// The number of namespaces.
     Prefixes,
     /// Unsent entries of one chat's outbox.
     OutboxEntries,
 }
 
-/// What became of one message of an admission.
+/// The result of adding one message to the journal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Admission {
-    /// Journaled; this is its place in the chat's queue.
+    /// The message is new. It was stored and added to its chat's queue.
     Fresh {
-        /// Its ticket.
+        /// The message's ticket.
         ticket: TicketId,
-        /// Set where the turn was free.
+        /// The granted turn, if the chat was idle.
         grant: Option<Grant>,
     },
-    /// Seen before (guarantee G1).
+    /// A message with this id was already accepted.
     Duplicate {
-        /// Whether the body was the same too.
+        /// Whether the earlier message had the same body.
         same_body: bool,
     },
-    /// Not taken: a bound was met. The same message may be sent again later.
+    /// The message was rejected because a limit was reached. It can be redelivered later.
     Full(Limit),
 }
 

@@ -7,12 +7,12 @@ use super::records::Limits;
 use super::reply::Reply;
 use super::tables::{Meta, Tables};
 
-/// What the ends of processes did to a journaled message.
+/// How often process crashes have interrupted the handling of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interruptions {
-    /// Processes that ended while it was handled.
+    /// The number of processes that exited while handling the message.
     pub times: u32,
-    /// Attempts it still has; with none it is to be given back and not to be handled.
+    /// The number of attempts remaining. At zero, return the message instead of handling it.
     pub left: u32,
 }
 

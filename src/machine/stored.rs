@@ -92,11 +92,12 @@ impl Machine {
     ) -> Result<Self, LoadError> {
         let mut from = Checked { inner: from, crc: 0 };
         if &from.bytes::<8>()? != MAGIC {
-            return Err(LoadError::Corrupt("it does not begin like a state".into()));
+            return Err(LoadError::Corrupt("invalid file signature".into()));
         }
         let version = u16::from_le_bytes(from.bytes()?);
         if version != VERSION {
-            let why = format!("it has format version {version}; this program reads {VERSION}");
+            let why =
+                format!("it has format version {version}, but this program supports {VERSION}");
             return Err(if version > VERSION {
                 LoadError::Newer(why)
             } else {
@@ -110,7 +111,7 @@ impl Machine {
             let lengths = u64::from_le_bytes(from.bytes()?);
             let (key_len, value_len) = (lengths as u32, (lengths >> 32) as u32);
             if key_len > KEY_LEN_MAX || value_len > VALUE_LEN_MAX {
-                return Err(LoadError::Corrupt("a record is longer than any can be".into()));
+                return Err(LoadError::Corrupt("a record exceeds the maximum length".into()));
             }
             from.fill(&mut record, key_len + value_len)?;
             let (key, value) = record.split_at(key_len as usize);
@@ -119,7 +120,7 @@ impl Machine {
         }
         let crc = from.crc;
         if u32::from_le_bytes(from.bytes()?) != crc {
-            return Err(LoadError::Corrupt("its checksum is wrong".into()));
+            return Err(LoadError::Corrupt("checksum mismatch".into()));
         }
         loading.finish()
     }
@@ -173,8 +174,8 @@ impl Loading {
         self.is_paged = true;
         let fault = match self.tables.tree_mut(tag).map(|tree| tree.load_branches(heads)) {
             Some(Some(())) => return,
-            Some(None) => LoadError::Corrupt(format!("a page of table {tag} has no head")),
-            None => LoadError::Newer(format!("it has pages of a table {tag}")),
+            Some(None) => LoadError::Corrupt(format!("a page of table {tag} has no header")),
+            None => LoadError::Newer(format!("it contains pages of unknown table {tag}")),
         };
         self.fault.get_or_insert(fault);
     }
@@ -182,16 +183,18 @@ impl Loading {
     pub(crate) fn finish(mut self) -> Result<Machine, LoadError> {
         let level = self.tables.level();
         if level > LEVEL {
-            let why = format!("its group has agreed on level {level}; this program knows {LEVEL}");
+            let why = format!(
+                "its cluster uses protocol version {level}, but this program supports only {LEVEL}"
+            );
             return Err(LoadError::Newer(why));
         }
         if let Some(fault) = self.fault {
             return Err(fault);
         }
-        let no_counters = || LoadError::Corrupt("it has no record of its counters".into());
+        let no_counters = || LoadError::Corrupt("the counters record is missing".into());
         self.tables.meta = self.meta.ok_or_else(no_counters)?;
         if !self.is_paged && !self.tables.outboxes_are_whole() {
-            return Err(LoadError::Corrupt("an outbox misses an entry".into()));
+            return Err(LoadError::Corrupt("an outbox is missing an entry".into()));
         }
         let index = Index::build(&mut self.tables)?;
         self.tables.mark_clean();

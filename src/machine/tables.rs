@@ -250,14 +250,14 @@ macro_rules! tables {
                     [META_TAG] => return decode(value).map(Some),
                     $([$tag, key @ ..] => {
                         if !self.$name.load(key, value)? {
-                            return Err(LoadError::Corrupt("a record comes twice".into()));
+                            return Err(LoadError::Corrupt("duplicate record".into()));
                         }
                     })*
                     [tag, ..] => {
-                        let why = format!("it has records of a table {tag}");
+                        let why = format!("it contains records of unknown table {tag}");
                         return Err(LoadError::Newer(why));
                     }
-                    [] => return Err(LoadError::Corrupt("a record without a key".into())),
+                    [] => return Err(LoadError::Corrupt("a record has no key".into())),
                 }
                 Ok(None)
             }

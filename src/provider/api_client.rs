@@ -54,7 +54,7 @@ pub(crate) enum OutwardError {
     #[error("not sent: {0}")]
     NotSent(String),
     /// It may have arrived.
-    #[error("no answer: {0}")]
+    #[error("no response: {0}")]
     NoAnswer(String),
 }
 
@@ -108,19 +108,23 @@ impl ApiResponse {
     /// is none.
     pub(crate) fn foreign(&self) -> Foreign {
         let status = self.status;
-        let way_out = "let the bot reach the API directly, or set another base_url";
+        let way_out = "allow the bot to reach the API directly, or change base_url";
         let (sent, why) = match status {
-            300..400 => {
-                (Sent::Never, format!("status {status} points to {}; {way_out}", self.points_to()))
-            }
-            200..300 if self.is_page() => {
-                (Sent::Never, format!("status {status} with a web page, as of a login; {way_out}"))
-            }
+            300..400 => (
+                Sent::Never,
+                format!("status {status} redirects to {}; {way_out}", self.points_to()),
+            ),
+            200..300 if self.is_page() => (
+                Sent::Never,
+                format!(
+                    "status {status} with an HTML page, possibly a proxy's login page; {way_out}"
+                ),
+            ),
             // A proxy's or a load balancer's: what the API made of the call is not known.
             200..300 | 500.. => {
-                (Sent::Maybe, format!("status {status} without an answer of the API"))
+                (Sent::Maybe, format!("status {status} without a valid API response"))
             }
-            _ => (Sent::No, format!("status {status} without an answer of the API")),
+            _ => (Sent::No, format!("status {status} without a valid API response")),
         };
         Foreign { why, sent }
     }
@@ -222,7 +226,7 @@ impl ApiClient {
             .map_err(|_| OutwardError::NotSent("the address or token is malformed".to_owned()))?;
         match tokio::time::timeout(patience, self.exchange(request)).await {
             Ok(answer) => answer,
-            Err(_elapsed) => Err(OutwardError::NoAnswer(format!("none within {patience:?}"))),
+            Err(_elapsed) => Err(OutwardError::NoAnswer(format!("timed out after {patience:?}"))),
         }
     }
 
@@ -234,7 +238,7 @@ impl ApiClient {
         bytes_max: u64,
     ) -> Result<Bytes, FileError> {
         let request = with_headers(Request::builder().uri(url), headers);
-        let malformed = |_| FileError::Gone { why: "its address is malformed".to_owned() };
+        let malformed = |_| FileError::Gone { why: "the file URL is malformed".to_owned() };
         let request = request.body(Full::new(Bytes::new())).map_err(malformed)?;
         let unavailable = |why: String| FileError::Unavailable { why };
         let loading = async {
@@ -263,7 +267,7 @@ impl ApiClient {
         };
         match tokio::time::timeout(LOAD_MAX, loading).await {
             Ok(loaded) => loaded,
-            Err(_elapsed) => Err(unavailable(format!("it took longer than {LOAD_MAX:?}"))),
+            Err(_elapsed) => Err(unavailable(format!("the download timed out after {LOAD_MAX:?}"))),
         }
     }
 

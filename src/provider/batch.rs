@@ -14,32 +14,33 @@ use super::{DeliverError, Delivered, WebhookResponse, receipt};
 use crate::store::{CommitError, RekeyError, Store, Taken};
 use crate::types::{ChatKey, Message};
 
-/// An item that was left out.
+/// An invalid item that was skipped in an incoming request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadItem {
-    /// Where it stood: a path into the request, or its id.
+    /// The item's location: a path into the request, or its id.
     pub at: String,
-    /// What is wrong with it, without its content.
+    /// A description of the problem, which never quotes the item.
     pub why: String,
 }
 
-/// What a request was unpacked into.
+/// The messages and other events parsed from one incoming request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Batch {
-    /// The messages, in order.
+    /// The messages, in the order received.
     pub messages: Vec<Message>,
-    /// What became of replies, in order.
+    /// The delivery receipts for earlier replies, in the order received.
     pub receipts: Vec<Receipt>,
-    /// What was left out.
+    /// The invalid items that were skipped.
     pub bad: Vec<BadItem>,
-    /// Kinds of event that nobody handles, one for each that came.
+    /// The type of each unsupported event, with one entry per event.
     pub unknown: Vec<String>,
-    /// Chats that go on under another id: (until now, from now on).
+    /// The chats whose keys changed, as `(old, new)` pairs.
     pub moved: Vec<(ChatKey, ChatKey)>,
 }
 
 impl Batch {
-    /// Lets the bot take it, and answers the request: 200 or 503.
+    /// Delivers the batch to the bot and returns the webhook response: 200 once it is committed, or
+    /// 503 if the platform should retry.
     pub async fn answer(self, provider: &str, link: &Link, store: &dyn Store) -> WebhookResponse {
         match self.take(provider, link, store).await {
             Ok(_) => WebhookResponse { status: 200, headers: Vec::new(), body: "OK".into() },
@@ -51,8 +52,10 @@ impl Batch {
         }
     }
 
-    /// Lets the bot take it. What is told besides is told after the commit, so a request that comes
-    /// again after a failure is not told of twice.
+    /// Delivers the batch to the bot and returns one result per delivered message.
+    ///
+    /// Invalid items, unsupported events and other notices are reported only after the commit, so a
+    /// request that is retried after a failure does not report them twice.
     pub async fn take(
         mut self,
         provider: &str,
@@ -74,7 +77,8 @@ impl Batch {
         Ok(delivered)
     }
 
-    /// As [`Batch::take`], for a transport that stands elsewhere after it.
+    /// Delivers the batch like [`Batch::take`], and advances the provider's cursor in the same
+    /// commit as the messages.
     pub async fn take_past(
         mut self,
         provider: &str,

@@ -1,4 +1,4 @@
-//! What every provider has to hold to, as tests that a provider of one's own can run.
+//! Conformance tests that you can run against a custom provider.
 //!
 //! ```
 //! # use botmesh::provider::{WebhookRequest, conformance};
@@ -17,7 +17,7 @@
 //! # }
 //! ```
 //!
-//! They panic with what is wrong, as tests do.
+//! Like other test assertions, they panic with a description of the failed check.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ impl Probe {
 impl Inbox for Probe {
     async fn deliver(&self, messages: Vec<Message>) -> Result<Vec<Delivered>, DeliverError> {
         if self.full {
-            let why = "the group has no quorum".to_owned();
+            let why = "the cluster has no quorum".to_owned();
             return Err(DeliverError::Unavailable { why, retry_after: Duration::from_secs(2) });
         }
         let mut taken = self.taken.lock();
@@ -107,18 +107,26 @@ impl Inbox for Probe {
     }
 }
 
-/// All of it: the provider alone, and its webhook with requests that it takes, each with the ids of
-/// the messages it holds, in order.
+/// Runs all conformance checks on a provider and its webhook. Each sample is a valid request,
+/// paired with the ids of the messages that it contains, in order.
 ///
 /// # Panics
-/// Where the provider does not hold to it.
+///
+/// Panics if a check fails.
 pub async fn provider(provider: &dyn Provider, samples: &[(WebhookRequest, &[&str])]) {
-    assert!(ChatKey::new(provider.id(), "chat").check().is_ok(), "its id can name a channel");
-    assert_eq!(provider.id(), provider.id(), "its id stays");
-    assert_eq!(provider.capabilities(), provider.capabilities(), "what it can do stays");
+    assert!(
+        ChatKey::new(provider.id(), "chat").check().is_ok(),
+        "the provider id must be a valid channel name"
+    );
+    assert_eq!(provider.id(), provider.id(), "id() must always return the same value");
+    assert_eq!(
+        provider.capabilities(),
+        provider.capabilities(),
+        "capabilities() must always return the same value"
+    );
     closes(provider).await;
     let Some(hook) = provider.webhook() else {
-        assert!(samples.is_empty(), "samples are of a webhook, and it has none");
+        assert!(samples.is_empty(), "samples were given, but the provider has no webhook");
         return;
     };
     refuses_what_is_none(&*hook, provider.id()).await;
@@ -136,14 +144,18 @@ async fn closes(provider: &dyn Provider) {
     let asking = async {
         if exclusive {
             let said = tokio::time::timeout(PATIENCE, connected.wait_for(|connected| *connected));
-            assert!(matches!(said.await, Ok(Ok(_))), "it says when it is connected");
+            assert!(matches!(said.await, Ok(Ok(_))), "run() must call link.connected()");
         }
         closing.send_replace(true);
     };
     let run = tokio::time::timeout(PATIENCE * 2, provider.run(link));
     let (closed, ()) = tokio::join!(run, asking);
-    let closed = closed.expect("it ends soon after link.closing()");
-    assert_eq!(closed.expect("it ends without an error"), Closed::Asked, "it was asked to");
+    let closed = closed.expect("run() must return soon after link.closing() resolves");
+    assert_eq!(
+        closed.expect("run() must not return an error after link.closing() resolves"),
+        Closed::Asked,
+        "run() must return Closed::Asked after link.closing() resolves"
+    );
 }
 
 async fn ask(hook: &dyn Webhook, inbox: &Arc<Probe>, request: &WebhookRequest) -> WebhookResponse {
@@ -172,8 +184,14 @@ async fn refuses_what_is_none(hook: &dyn Webhook, id: &str) {
             let what = format!("{id}: {method} {path:?}, body {n}: {}", answer.status);
             assert!((200..500).contains(&answer.status), "{what}");
             let said = String::from_utf8_lossy(&answer.body).into_owned();
-            assert!(!said.contains("hunter2"), "{what} repeats what was sent: {said}");
-            assert!(probe.taken.lock().is_empty(), "{what} delivered something");
+            assert!(
+                !said.contains("hunter2"),
+                "{what}: the response must not echo the request: {said}"
+            );
+            assert!(
+                probe.taken.lock().is_empty(),
+                "{what}: an invalid request must not deliver messages"
+            );
         }
     }
 }
@@ -183,20 +201,24 @@ async fn takes(hook: &dyn Webhook, id: &str, request: &WebhookRequest, ids: &[&s
     let probe = Probe::new(false);
     for round in 1..=2 {
         let answer = ask(hook, &probe, request).await;
-        assert_eq!(answer.status, 200, "{id}: a good request, time {round}");
+        assert_eq!(answer.status, 200, "{id}: a valid request must receive 200 (attempt {round})");
         let taken = probe.taken.lock();
         let found: Vec<&str> = taken.iter().map(|message| message.id.as_str()).collect();
-        assert_eq!(found, ids.repeat(round), "{id}: the messages, in order, by the same ids");
+        assert_eq!(
+            found,
+            ids.repeat(round),
+            "{id}: messages must be delivered in order with stable ids"
+        );
         for message in &*taken {
-            assert_eq!(message.chat.channel, id, "its chats are of its channel");
-            assert!(message.chat.check().is_ok(), "{} is a chat", message.chat);
+            assert_eq!(message.chat.channel, id, "a message's channel must be the provider id");
+            assert!(message.chat.check().is_ok(), "{} is not a valid chat key", message.chat);
         }
     }
     if ids.is_empty() {
         return;
     }
     let answer = ask(hook, &Probe::new(true), request).await;
-    assert_eq!(answer.status, 503, "{id}: not 200 before the commit (guarantee G1)");
+    assert_eq!(answer.status, 503, "{id}: the webhook must respond with 503 if the commit fails");
     let again = answer.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("retry-after"));
-    assert!(again, "{id}: 503 says when to come again");
+    assert!(again, "{id}: a 503 response must have a Retry-After header");
 }

@@ -11,8 +11,8 @@ use crate::clock::BootInstant;
 /// Until when a reply may be sent, as far as is known at that moment; `None` once it may not.
 pub(crate) type Until = dyn Fn() -> Option<BootInstant> + Send + Sync;
 
-/// The lease that one reply is sent under. It is renewed while that goes on, and over for good once the
-/// bot no longer waits for it. Cheap to clone.
+/// The lease under which one reply is sent. The bot renews it during the send, and it ends
+/// permanently when the bot stops waiting for the result. Cheap to clone.
 #[derive(Clone)]
 pub struct SendLease {
     // Of the bot, which drops it with the send: then it is over, for whatever reason.
@@ -30,8 +30,10 @@ impl SendLease {
         Self { until: Arc::downgrade(until) }
     }
 
-    /// Until when the reply may be sent; a renewal moves it on, so ask again before each act. `None`
-    /// once it may not be sent any more: another replica may speak in the chat.
+    /// Returns the instant until which the reply may be sent, or `None` if the lease has ended and
+    /// another replica may be sending to the chat.
+    ///
+    /// Renewals extend the lease, so call this method again before each external action.
     pub fn until(&self) -> Option<BootInstant> {
         self.until.upgrade()?()
     }

@@ -12,36 +12,38 @@ use super::{DeliverError, Delivered};
 use crate::store::{BlobId, RekeyError, Taken};
 use crate::types::{ChatKey, Message};
 
-/// What a provider has to tell besides messages.
+/// An event other than a message that a provider reports to the bot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Notice {
-    /// An item of what came in was left out.
+    /// An invalid incoming item was skipped.
     Bad(BadItem),
-    /// Something came in of a kind that nobody handles.
+    /// An event of an unsupported type was received.
     Unknown {
-        /// Its kind, as the outside calls it.
+        /// The platform's name for the event type.
         kind: String,
     },
-    /// What became of a reply.
+    /// A delivery receipt for a reply was received.
     Receipt(Receipt),
-    /// A chat goes on under another id.
+    /// A chat's key has changed.
     Moved {
-        /// Its key until now.
+        /// The old key.
         from: ChatKey,
-        /// Its key from now on.
+        /// The new key.
         to: ChatKey,
     },
 }
 
-/// Where messages go: the bot's inbox.
+/// The receiving side of a [`Link`]. The bot implements this trait; implement it yourself only to
+/// test a provider without a bot.
 #[async_trait]
 pub trait Inbox: Send + Sync + 'static {
-    /// Takes messages in order; returns after the commit that journals them (with durability), one
-    /// answer a message. Where one is `Invalid`, none is taken.
+    /// Accepts messages in order and returns one result for each. With durability enabled, it
+    /// returns after they are committed. If any message is invalid, none is accepted.
     async fn deliver(&self, messages: Vec<Message>) -> Result<Vec<Delivered>, DeliverError>;
 
-    /// As [`Inbox::deliver`], and moves the transport's cursor in the same commit (guarantee D5).
+    /// Accepts messages like [`Inbox::deliver`], and stores the provider's cursor in the same
+    /// commit.
     async fn deliver_past(
         &self,
         provider: &str,
@@ -49,11 +51,11 @@ pub trait Inbox: Send + Sync + 'static {
         cursor: Vec<u8>,
     ) -> Result<Vec<Delivered>, DeliverError>;
 
-    /// Where the transport stands, as the last [`Inbox::deliver_past`] of any replica left it.
+    /// Returns the cursor last stored by [`Inbox::deliver_past`] on any replica.
     async fn cursor(&self, provider: &str) -> Result<Option<Vec<u8>>, DeliverError>;
 
-    /// Writes rows of the provider's own, by name, in one commit; each is forgotten that long after it
-    /// was written last.
+    /// Writes named provider rows in one commit. Each row expires `remembered` after its last
+    /// write.
     async fn keep(
         &self,
         provider: &str,
@@ -61,11 +63,12 @@ pub trait Inbox: Send + Sync + 'static {
         remembered: Duration,
     ) -> Result<(), DeliverError>;
 
-    /// A row that [`Inbox::keep`] wrote, on whichever replica.
+    /// Reads a row written by [`Inbox::keep`] on any replica.
     async fn kept(&self, provider: &str, name: &str) -> Result<Option<Vec<u8>>, DeliverError>;
 
-    /// Writes rows of the provider's own, by name, or deletes them (`None`): in one commit, without an
-    /// end, and only while this replica leads the transport. An inbox that keeps none need not have it.
+    /// Writes or deletes (`None`) named provider rows in one commit, only while this replica holds
+    /// the provider's leader lease. The rows do not expire. The default implementation returns an
+    /// error.
     async fn change(
         &self,
         _provider: &str,
@@ -74,38 +77,41 @@ pub trait Inbox: Send + Sync + 'static {
         Err(keeps_nothing())
     }
 
-    /// All rows of the provider's own, by name, and only while this replica leads the transport.
+    /// Returns all of the provider's rows, only while this replica holds the provider's leader
+    /// lease.
     async fn all_kept(&self, _provider: &str) -> Result<Vec<(String, Vec<u8>)>, DeliverError> {
         Err(keeps_nothing())
     }
 
-    /// Keeps a file beside the rows; its name. `None` where the bot's store keeps none.
+    /// Stores a file and returns its id, or `None` if the bot's store does not support files.
     async fn keep_file(&self, _bytes: Bytes) -> Result<Option<BlobId>, DeliverError> {
         Ok(None)
     }
 
-    /// A file that [`Inbox::keep_file`] kept, on whichever replica; `None` where it is not any more.
+    /// Reads a file stored by [`Inbox::keep_file`] on any replica. Returns `None` if it no longer
+    /// exists.
     async fn file(&self, _id: BlobId) -> Result<Option<Bytes>, DeliverError> {
         Ok(None)
     }
 
-    /// A chat goes on under another key (guarantee B2): see
-    /// [`Store::rekey`](crate::store::Store::rekey).
+    /// Moves a chat's data to a new key. See [`Store::rekey`](crate::store::Store::rekey).
     async fn rekey(&self, from: &ChatKey, to: &ChatKey, taken: Taken) -> Result<(), RekeyError>;
 
-    /// Something happened that is no message.
+    /// Reports an event other than a message.
     fn notice(&self, provider: &str, notice: Notice);
 
-    /// Whether the outside has let this replica in.
+    /// Reports whether this replica is connected to the platform.
     fn connected(&self, provider: &str, connected: bool);
 }
 
 fn keeps_nothing() -> DeliverError {
-    let why = "this inbox keeps no rows for good; use a bot's".to_owned();
+    let why = "this inbox does not support persistent provider rows; run the provider in a bot"
+        .to_owned();
     DeliverError::Unavailable { why, retry_after: Duration::from_secs(10) }
 }
 
-/// A provider's way to its bot. Cheap to clone.
+/// A provider's connection to its bot, used to deliver messages and store provider state. Cheap to
+/// clone.
 #[derive(Clone)]
 pub struct Link {
     inbox: Arc<dyn Inbox>,
@@ -113,19 +119,28 @@ pub struct Link {
 }
 
 impl Link {
-    /// A link to an inbox that closes when `closing` becomes true.
+    /// Creates a link to `inbox` that closes when `closing` becomes `true`.
     pub fn new(inbox: Arc<dyn Inbox>, closing: tokio::sync::watch::Receiver<bool>) -> Self {
         Self { inbox, closing }
     }
 
-    /// Hands messages to the bot. Acknowledge to the outside after this returned `Ok`.
+    /// Delivers messages to the bot and returns one result for each. Acknowledge them to the
+    /// platform only after this method returns `Ok`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`DeliverError::Unavailable`] if the messages should be redelivered later,
+    /// [`DeliverError::Invalid`] if one of them is invalid, or [`DeliverError::Deposed`] if this
+    /// replica has lost the provider's leader lease.
     pub async fn deliver(&self, messages: Vec<Message>) -> Result<Vec<Delivered>, DeliverError> {
         self.inbox.deliver(messages).await
     }
 
-    /// Hands messages to the bot, and with them where the transport stands after them: both are
-    /// committed or neither is (guarantee D5). Without durability the cursor is written after the
-    /// messages were taken.
+    /// Delivers messages and atomically stores `cursor`, the provider's position after them, such
+    /// as a polling offset.
+    ///
+    /// With durability disabled, the cursor is written after the messages are accepted.
+    #[doc(alias("offset"))]
     pub async fn deliver_past(
         &self,
         provider: &str,
@@ -135,13 +150,15 @@ impl Link {
         self.inbox.deliver_past(provider, messages, cursor).await
     }
 
-    /// Where the transport stands, whichever replica had it before.
+    /// Returns the cursor last stored by [`Link::deliver_past`] on any replica.
     pub async fn cursor(&self, provider: &str) -> Result<Option<Vec<u8>>, DeliverError> {
         self.inbox.cursor(provider).await
     }
 
-    /// Writes rows of the provider's own, by name, in one commit: what it has to know of a chat on
-    /// whichever replica, and the bot does not. Each is forgotten that long after it was written last.
+    /// Writes named provider rows in one commit. Each row expires `remembered` after its last
+    /// write.
+    ///
+    /// Use these rows for per-chat data that the provider needs on every replica.
     pub async fn keep(
         &self,
         provider: &str,
@@ -151,16 +168,21 @@ impl Link {
         self.inbox.keep(provider, rows, remembered).await
     }
 
-    /// A row that [`Link::keep`] wrote, on whichever replica.
+    /// Reads a row written by [`Link::keep`] on any replica.
     pub async fn kept(&self, provider: &str, name: &str) -> Result<Option<Vec<u8>>, DeliverError> {
         self.inbox.kept(provider, name).await
     }
 
-    /// Writes rows of the provider's own, by name, or deletes them (`None`), in one commit: what the
-    /// transport's session is made of, and is to outlast every replica (guarantee D5). Unlike those of
-    /// [`Link::keep`] they have no end. Refused as [`DeliverError::Deposed`] once the lead is lost, by
-    /// the group and not by this replica's opinion alone; where it is not known whether they were
-    /// written it says `Unavailable`, and the same may be written again.
+    /// Writes or deletes (`None`) named provider rows in one commit. Unlike rows written by
+    /// [`Link::keep`], they do not expire.
+    ///
+    /// Use these rows for session state, such as credentials, that must survive failover.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`DeliverError::Deposed`] if this replica has lost the provider's leader lease. The
+    /// cluster enforces this, even if the replica has not noticed yet. Returns
+    /// [`DeliverError::Unavailable`] if the outcome is unknown; it is safe to retry the same write.
     pub async fn change(
         &self,
         provider: &str,
@@ -169,25 +191,31 @@ impl Link {
         self.inbox.change(provider, rows).await
     }
 
-    /// All rows that [`Link::change`] and [`Link::keep`] wrote, on whichever replica, in the order of
-    /// their names; refused like a write once the lead is lost.
+    /// Returns all rows written by [`Link::change`] and [`Link::keep`] on any replica, sorted by
+    /// name.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`DeliverError::Deposed`] if this replica has lost the provider's leader lease.
     pub async fn all_kept(&self, provider: &str) -> Result<Vec<(String, Vec<u8>)>, DeliverError> {
         self.inbox.all_kept(provider).await
     }
 
-    /// Keeps a file that came in with a message, before that is delivered, for whoever loads it later on
-    /// whichever replica. `None` where the bot's store keeps no files.
+    /// Stores an incoming attachment so that any replica can load it later. Call this method before
+    /// delivering the message.
+    ///
+    /// Returns the file's id, or `None` if the bot's store does not support files.
     pub async fn keep_file(&self, bytes: Bytes) -> Result<Option<BlobId>, DeliverError> {
         self.inbox.keep_file(bytes).await
     }
 
-    /// A file that [`Link::keep_file`] kept; `None` where it is not any more.
+    /// Reads a file stored by [`Link::keep_file`]. Returns `None` if it no longer exists.
     pub async fn file(&self, id: BlobId) -> Result<Option<Bytes>, DeliverError> {
         self.inbox.file(id).await
     }
 
-    /// Says that a chat goes on under another key, before any message under that is delivered: a
-    /// group that became a supergroup, a number that changed (guarantee B2). See
+    /// Moves a chat's data to a new key, for example when a group becomes a supergroup or a phone
+    /// number changes. Call this method before delivering any message under the new key. See
     /// [`Store::rekey`](crate::store::Store::rekey).
     pub async fn rekey(
         &self,
@@ -198,18 +226,20 @@ impl Link {
         self.inbox.rekey(from, to, taken).await
     }
 
-    /// Tells what is no message.
+    /// Reports an event other than a message.
     pub fn notice(&self, provider: &str, notice: Notice) {
         self.inbox.notice(provider, notice);
     }
 
-    /// Says whether the outside has let this replica in. An exclusive provider's bot is ready, and
-    /// its replica keeps the lead, by this alone.
+    /// Reports whether this replica is connected to the platform.
+    ///
+    /// An exclusive provider must call this method. It determines whether the bot is ready and
+    /// whether this replica keeps the provider's leader lease.
     pub fn connected(&self, provider: &str, connected: bool) {
         self.inbox.connected(provider, connected);
     }
 
-    /// Resolves when the provider is to stop taking messages.
+    /// Waits until the provider should stop receiving messages.
     pub async fn closing(&self) {
         let mut closing = self.closing.clone();
         // A dropped sender means that the bot is gone: closing as well.

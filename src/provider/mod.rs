@@ -1,40 +1,44 @@
-//! Chat transports.
+//! Providers, which connect a bot to chat platforms.
 //!
-//! A [`Provider`] receives messages and hands them to a [`Link`]; `link.deliver(..).await` returns
-//! after the commit that journals them, so that is when to acknowledge to the outside (guarantee G1). It
-//! sends what the outbox holds when asked to, one at a time per chat, in order. Providers whose
-//! replies are *listed* (web chat, generic webhook without a reply URL) have nothing to send: the
-//! commit is the delivery.
+//! A [`Provider`] receives messages from its platform and passes them to [`Link::deliver`], which
+//! returns once they are committed. The bot calls the provider to send the replies in its outbox,
+//! in order and one at a time per chat. Some providers only *list* replies in the store for clients
+//! to read, such as the web chat and a webhook without a reply URL. They send nothing: a reply is
+//! delivered as soon as it is committed.
 //!
-//! What several providers need exists once:
+//! This module includes helpers for common provider tasks:
 //!
-//! | need | here |
+//! | task | helper |
 //! |---|---|
-//! | who signed a request | [`Secret`] |
-//! | many things in one request | [`Batch`] |
-//! | what became of a reply | [`Receipt`], which only ever advances |
-//! | where a transport stands | [`Link::deliver_past`]: a cursor moves in the commit of what it covers |
-//! | what a provider remembers besides | [`Link::keep`] and [`Link::kept`] |
-//! | what its session is made of | [`Link::change`] and [`Link::all_kept`] |
+//! | verify a request's signature | [`Secret`] |
+//! | deliver several events from one request | [`Batch`] |
+//! | report a reply's delivery status | [`Receipt`] |
+//! | store a polling offset atomically with its messages | [`Link::deliver_past`] |
+//! | store data that expires | [`Link::keep`] and [`Link::kept`] |
+//! | store session state | [`Link::change`] and [`Link::all_kept`] |
 //!
 //! # Writing a provider
 //!
-//! Duties of a [`Provider`], in order:
-//! 1. Give each message the id the outside knows it by: the same id is handled once.
-//! 2. Acknowledge to the outside (answer 200, move the offset) after [`Link::deliver`] returned `Ok`,
-//!    and in no other case. `Unavailable` means: later, the same again.
-//! 3. With [`Capabilities::exclusive_session`]: say [`Link::connected`] when the outside lets this
-//!    replica in and when it no longer does. `run` is started on the elected replica only, and dropped
-//!    the moment it is no longer that; what it delivers after that is refused as `Deposed`.
-//! 4. Keep where the transport stands with [`Link::deliver_past`], and begin with [`Link::cursor`].
-//! 5. Send what [`Provider::send`] is given once, by `delivery.id` where the outside takes an id; say
-//!    `OutcomeUnknown` where it may have arrived, `RateLimited` where it is to wait, `Refused` or
-//!    `WindowClosed` where trying again is of no use. Whatever else keeps its place and is tried again;
-//!    `Misconfigured` is told as an error, too.
-//! 6. Wait for the answer as long as the other side may need ([`Provider::send_timeout`]): the lease is
-//!    renewed meanwhile, and the bot ends the send where it is lost.
+//! Implement [`Provider::id`], [`Provider::capabilities`], [`Provider::run`], [`Provider::send`]
+//! and [`Provider::webhook`] for a text-only provider. Add [`Provider::platform`] and
+//! [`Provider::send_content`] to support media and buttons. Follow these rules:
 //!
-//! `conformance` (feature `test-util`) has tests that hold a provider to this.
+//! - Give each message the platform's own id. The bot deduplicates messages by id.
+//! - Acknowledge a message to the platform (respond with 200, or advance the offset) only after
+//!   [`Link::deliver`] returns `Ok`. After [`DeliverError::Unavailable`], deliver it again later.
+//! - With [`Capabilities::exclusive_session`], call [`Link::connected`] whenever the connection
+//!   opens or closes. The bot calls `run` only on the elected replica, and drops the future as soon
+//!   as that replica loses its lease. Later deliveries fail with [`DeliverError::Deposed`].
+//! - Store your polling position with [`Link::deliver_past`], and resume from [`Link::cursor`].
+//! - Make one attempt per call to [`Provider::send`], and pass [`Delivery::id`] as an idempotency
+//!   key if the platform supports one. Return `OutcomeUnknown` if the reply may have arrived,
+//!   `RateLimited` if the platform asks you to wait, and `Refused` or `WindowClosed` if a retry
+//!   cannot succeed. After any other error, the reply keeps its place and is retried.
+//!   `Misconfigured` is also reported as an error event.
+//! - Wait for the platform's response for as long as it may take, up to [`Provider::send_timeout`].
+//!   The bot renews the lease in the meantime, and cancels the send if the lease is lost.
+//!
+//! The `conformance` module (feature `test-util`) has tests for custom providers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,235 +103,261 @@ pub use reply::{Body, Reply, replies, room};
 pub(crate) use reply::{ContentBody, addressed, full_replies};
 pub use signature::Secret;
 
-/// What a provider and its platform share; a group's is [`ClusterSecret`](crate::raft::ClusterSecret).
+/// A secret shared by a provider and its platform. For the cluster's secret, see
+/// [`ClusterSecret`](crate::raft::ClusterSecret).
 pub type ProviderSecret = Secret;
 
-/// What a provider can do.
+/// Describes how the bot must run a provider and deliver its replies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Capabilities {
-    /// Only one replica may be connected (guarantee D1).
+    /// Whether only one replica may be connected to the platform at a time.
     pub exclusive_session: bool,
-    /// Replies stay listed in the store, this many a chat; 0 = not listed.
+    /// The number of replies per chat that remain listed in the store for clients to read. Zero
+    /// disables listing.
     pub listed: u32,
-    /// Replies have to be sent with [`Provider::send`]; `false` = being listed is all.
+    /// Whether replies are sent with [`Provider::send`]. If `false`, they are only listed.
     pub sends: bool,
 }
 
-/// One reply on its way out.
+/// An outgoing reply, as passed to [`Provider::send`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Delivery {
-    /// Stable: the same reply keeps it over retries, crashes and replicas.
+    /// The reply's id, which stays the same across retries, crashes and replicas.
     pub id: String,
-    /// The chat.
+    /// The chat to send the reply to.
     pub chat: ChatKey,
-    /// Id of the message that caused it.
+    /// The id of the message that caused this reply.
     pub in_reply_to: String,
-    /// The text; of what is more than that, all of it as text.
+    /// The reply's text. For rich content, a plain-text rendering of all of it.
     pub text: String,
-    /// The fence it was written under.
+    /// The fencing token under which the reply was written.
     pub fence: Fence,
-    /// Orders the sends of one fence.
+    /// The reply's sequence number among those with the same fencing token.
     pub turn_seq: u64,
-    /// Not to be sent after this instant, as far as is known when it is handed over: then the lease
-    /// ends unless it is renewed. It is renewed while the reply is sent, and the bot drops the future of
-    /// [`Provider::send`] where it is not; so an answer may be waited for beyond this. What goes on
-    /// without that future follows the lease by [`Provider::send_under`], or stops here.
+    /// The end of the lease at the time of the call. Do not start sending after this instant unless
+    /// the lease has been renewed.
+    ///
+    /// The bot renews the lease during the send and drops the [`Provider::send`] future if renewal
+    /// fails, so that future may wait for a response beyond the deadline. Work that outlives the
+    /// future must stop at the deadline, or track the lease through [`Provider::send_under`].
     pub deadline: BootInstant,
 }
 
-/// What the outside world called it.
+/// The platform's id for a sent message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SentId(pub String);
 
-/// Why a send did not happen, or may not have.
+/// An error returned when a reply was not sent, or may not have been. The variant determines
+/// whether the bot retries.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
-    /// Asked to wait; order is kept meanwhile.
-    #[error("rate limited; again in {retry_after:?}")]
+    /// The platform's rate limit was reached. The bot retries after the delay and preserves the
+    /// order of replies.
+    #[error("rate limited; retry in {retry_after:?}")]
     RateLimited {
-        /// How long.
+        /// How long to wait before retrying.
         retry_after: Duration,
     },
-    /// This transport allows one session, and another replica has it (guarantee D3).
+    /// The provider allows only one session, and this replica does not hold it.
     #[error(
-        "this replica does not lead the transport, {} does; send there, or wait for Bot::ready()",
-        leader.as_deref().unwrap_or("nobody")
+        "this replica does not hold the provider's session (current holder: {}); send from the \
+         holder, or wait for Bot::ready()",
+        leader.as_deref().unwrap_or("none")
     )]
     ProviderNotLeader {
-        /// The replica that leads it, if one does.
+        /// The replica that holds the session, if any.
         leader: Option<String>,
     },
-    /// The other side will not have it; it is not tried again.
-    #[error("refused: {why}")]
+    /// The platform rejected the reply permanently. It is not retried.
+    #[error("rejected: {why}")]
     Refused {
-        /// Why.
+        /// The reason for the rejection.
         why: String,
     },
-    /// The other side takes no message of one's own accord from here: the user has not written for
-    /// too long. It is not tried again.
+    /// The platform's messaging window has closed because the user has not written recently. The
+    /// reply is not retried.
     #[error(
-        "the time to answer in is over: {why}; it needs a template, or the user's next message"
+        "the messaging window has closed: {why}; send a template, or wait for the user's next \
+         message"
     )]
     WindowClosed {
-        /// What the other side said.
+        /// The platform's error message.
         why: String,
     },
-    /// It may have arrived.
-    #[error("whether it arrived is unknown: {why}")]
+    /// The reply may or may not have arrived, for example after a timeout.
+    #[error("delivery status unknown: {why}")]
     OutcomeUnknown {
-        /// Why.
+        /// The cause of the failure.
         why: String,
     },
-    /// It did not arrive; it is tried again.
+    /// The reply did not arrive because of a temporary failure. It is retried.
     #[error("not sent: {why}")]
     Transport {
-        /// Why.
+        /// The cause of the failure.
         why: String,
     },
-    /// It did not arrive, and will not before a person changes something. It keeps its place and is
-    /// tried again, so that the change is enough.
+    /// The reply cannot be sent until the configuration is fixed. It keeps its place and is
+    /// retried, so it is delivered after the fix.
     #[error("not sent: {why}")]
     Misconfigured {
-        /// What is wrong, and what to change.
+        /// A description of the problem and its fix.
         why: String,
     },
 }
 
-/// What a bot does in a chat without saying anything. It is done at once or not at all, and recorded nowhere.
+/// A chat action that is not a message, such as a typing indicator. Gestures are best-effort: they
+/// are attempted immediately and never stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Gesture {
-    /// It shows that it writes; that ends with what it says, or after some seconds.
+    /// Shows a typing indicator until the next reply, or for a few seconds.
     Typing,
-    /// It has read the message.
+    /// Marks the message as read.
     Read,
-    /// It puts this emoji to the message.
+    /// Reacts to the message with this emoji.
     React(String),
 }
 
-/// Why a file that somebody sent was not loaded.
+/// An error returned when an incoming attachment cannot be downloaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FileError {
-    /// The message holds no file.
-    #[error("this message holds no file; look at message.received() first")]
+    /// The message has no attachment.
+    #[error("this message has no attachment; check message.received() first")]
     NoFile,
-    /// This provider loads none.
-    #[error("{provider} loads no files: {why}")]
+    /// The provider does not support downloading files.
+    #[error("{provider} cannot download files: {why}")]
     Unsupported {
-        /// Its id.
+        /// The provider's id.
         provider: String,
-        /// Why, and what to do.
+        /// A description of the problem and its fix.
         why: &'static str,
     },
-    /// It is larger than asked for. Not more than that was loaded of it.
-    #[error("the file has more than {max} bytes")]
+    /// The file exceeds the size limit. The download stopped at the limit.
+    #[error("the file exceeds the limit of {max} bytes; raise the limit or ask for a smaller file")]
     TooLarge {
-        /// The bound.
+        /// The limit in bytes.
         max: u64,
     },
-    /// It lies where this bot loads nothing from.
-    #[error("the file at {address} is not loaded: {why}")]
+    /// The bot is not allowed to download files from this address.
+    #[error("downloading from {address} is not allowed: {why}")]
     NotAllowed {
-        /// The machine it is on.
+        /// The host that serves the file.
         address: String,
-        /// Why, and what to do.
+        /// A description of the problem and its fix.
         why: String,
     },
-    /// It is not there any more.
-    #[error("the file is not there any more: {why}")]
+    /// The file no longer exists.
+    #[error("the file is no longer available: {why}")]
     Gone {
-        /// What the platform said.
+        /// The platform's error message.
         why: String,
     },
-    /// It could not be loaded now.
-    #[error("the file cannot be loaded now: {why}; try again")]
+    /// The download failed temporarily and can be retried.
+    #[error("failed to download the file: {why}; retry later")]
     Unavailable {
-        /// Why.
+        /// The cause of the failure.
         why: String,
     },
 }
 
-/// Why messages could not be taken.
+/// An error returned when the bot cannot accept incoming messages.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum DeliverError {
-    /// Not taken; the outside should send it again.
-    #[error("not taken: {why}; again in {retry_after:?}")]
+    /// The messages were not accepted and should be redelivered later.
+    #[error("the bot is unavailable: {why}; retry in {retry_after:?}")]
     Unavailable {
-        /// Why.
+        /// The cause of the failure.
         why: String,
-        /// When to try again.
+        /// How long to wait before retrying.
         retry_after: Duration,
     },
-    /// A message is not acceptable, and will not be later.
-    #[error("message {id} is not acceptable: {why}")]
+    /// A message is invalid. Retrying will not help.
+    #[error("message {id} is invalid: {why}")]
     Invalid {
-        /// Its id.
+        /// The message's id.
         id: String,
-        /// Why.
+        /// The reason why it is invalid.
         why: String,
     },
-    /// This replica no longer leads the transport.
-    #[error("this replica no longer leads the transport")]
+    /// This replica has lost the provider's leader lease.
+    #[error(
+        "this replica has lost the provider's leader lease; stop receiving so that another \
+         replica can take over"
+    )]
     Deposed,
 }
 
-/// What became of one delivered message.
+/// The result of delivering one message to the bot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delivered {
-    /// Seen before: handled already, or about to be.
+    /// Whether the message is a duplicate of one that was already accepted.
     pub duplicate: bool,
 }
 
-/// Why a provider's `run` returned.
+/// The reason why [`Provider::run`] returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Closed {
-    /// It was asked to.
+    /// The bot asked the provider to stop through [`Link::closing`].
     Asked,
-    /// The outside closed it; the same replica opens it again.
+    /// The platform closed the connection. The same replica reconnects.
     ByPeer,
-    /// Another session took its place: this replica steps down.
+    /// Another session replaced this one. This replica gives up the leader lease.
     Replaced,
-    /// The outside no longer knows the account: a token was revoked, a device unlinked. This replica
-    /// steps down; a person has to see to it.
+    /// The platform no longer recognizes the account, for example because a token was revoked or a
+    /// device unlinked. This replica gives up the leader lease, and an operator must intervene.
     Unlinked,
-    /// The outside knows the account and will not have it as it is set up, for this reason: a right
-    /// was not granted there, or something here is wrong. This replica steps down; a person has to see
-    /// to it.
+    /// The platform rejected the account's configuration for the given reason, such as a missing
+    /// permission. This replica gives up the leader lease, and an operator must intervene.
     Refused(&'static str),
 }
 
-/// What ends a provider.
+/// An error that stops a provider.
 #[derive(Debug, thiserror::Error)]
 #[error("provider {provider}: {why}")]
 pub struct ProviderError {
-    /// Its id.
+    /// The provider's id.
     pub provider: String,
-    /// Why, and what to do.
+    /// A description of the problem and its fix.
     pub why: String,
 }
 
-/// A chat transport.
+/// A connection to a chat platform, which receives messages and sends replies.
+///
+/// See [Writing a provider](crate::provider#writing-a-provider) for the rules that an
+/// implementation must follow.
+#[doc(alias("adapter", "transport", "channel", "connector"))]
 #[async_trait]
 pub trait Provider: Send + Sync + 'static {
-    /// Its id: the `channel` of its chats.
+    /// Returns the provider's id, which is the `channel` in its chat keys. It must not change.
     fn id(&self) -> &str;
 
-    /// What it can do.
+    /// Returns how the bot must run this provider and deliver its replies. The value must not
+    /// change.
     fn capabilities(&self) -> Capabilities;
 
-    /// Receives until `link.closing()`. Providers that only receive webhooks keep the link for
-    /// [`Provider::webhook`] and wait.
+    /// Receives messages and passes them to `link` until [`Link::closing`] resolves, then returns
+    /// [`Closed::Asked`].
+    ///
+    /// A provider that receives only through [`Provider::webhook`] just waits for `link.closing()`.
     async fn run(&self, link: Link) -> Result<Closed, ProviderError>;
 
-    /// Sends one reply. Dropped where the lease is lost or the bot stops.
+    /// Sends one reply as text and returns the platform's id for it.
+    ///
+    /// The future is dropped if the lease is lost or the bot stops.
+    ///
+    /// # Errors
+    ///
+    /// Returns the [`SendError`] variant that tells the bot whether to retry.
     async fn send(&self, delivery: &Delivery) -> Result<SentId, SendError>;
 
-    /// As [`Provider::send`], which it calls unless written otherwise: for a provider that hands the
-    /// reply to something that does not end with this future, a thread for instance.
+    /// Sends one reply with access to its lease. Defaults to calling [`Provider::send`].
+    ///
+    /// Override this method if sending can continue after the future is dropped, for example on
+    /// another thread. Check [`SendLease::until`] before each external action.
     async fn send_under(
         &self,
         delivery: &Delivery,
@@ -336,15 +366,18 @@ pub trait Provider: Send + Sync + 'static {
         self.send(delivery).await
     }
 
-    /// What its platform takes of what a bot may say (default: text of any length). The bot is refused,
-    /// or its content fitted, at the call that says it.
+    /// Returns the content types and limits that the platform supports. Defaults to text of any
+    /// length.
+    ///
+    /// When a handler sends content, the bot adapts it to these limits or returns an error from
+    /// that call.
     fn platform(&self) -> Platform {
         Platform::text_only(self.id())
     }
 
-    /// Sends what may be more than a text: a part that [`content::fit`](crate::content::fit) made for
-    /// [`Provider::platform`]. Unless written otherwise it is sent by [`Provider::send_under`], as the text
-    /// that the delivery has.
+    /// Sends one part of rich content, already adapted to [`Provider::platform`] by
+    /// [`content::fit`](crate::content::fit). Defaults to sending [`Delivery::text`] with
+    /// [`Provider::send_under`].
     async fn send_content(
         &self,
         delivery: &Delivery,
@@ -354,9 +387,11 @@ pub trait Provider: Send + Sync + 'static {
         self.send_under(delivery, lease).await
     }
 
-    /// Puts this in the place of a message that was sent (`None` = takes that away): what the platform calls it
-    /// from then on. `None` where it cannot, and nothing was changed: the content is then sent anew. Doing it
-    /// twice is to be as good as once.
+    /// Edits a sent message, or deletes it if `content` is `None`. Must be idempotent.
+    ///
+    /// Returns the message's id after the edit. Returns `None` if the edit is not supported and
+    /// nothing was changed; the bot then sends the content as a new message. The default
+    /// implementation always returns `None`.
     async fn edit(
         &self,
         _delivery: &Delivery,
@@ -366,36 +401,43 @@ pub trait Provider: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Does something about a message without saying anything. A platform that has no such thing does nothing.
+    /// Performs a [`Gesture`], such as a typing indicator or a reaction, for `message`. Does
+    /// nothing by default, or if the platform has no equivalent.
     async fn gesture(&self, _message: &Message, _gesture: &Gesture) -> Result<(), SendError> {
         Ok(())
     }
 
-    /// Loads a file that somebody sent in this chat, where it has at most so many bytes; what has more is
-    /// not read to its end.
+    /// Downloads an attachment received in `chat`, reading at most `bytes_max` bytes.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::TooLarge`] for a larger file. The default implementation returns
+    /// [`FileError::Unsupported`].
     async fn load_file(
         &self,
         _chat: &ChatKey,
         _file: &File,
         _bytes_max: u64,
     ) -> Result<Bytes, FileError> {
-        let why = "it does not say where they are";
+        let why = "the provider does not implement Provider::load_file";
         Err(FileError::Unsupported { provider: self.id().to_owned(), why })
     }
 
-    /// How fast it may speak in this chat, and by which account (default: as fast as it can). The bot keeps to it,
-    /// all replicas together.
+    /// Returns the rate limits for sending to `chat`, and the account that they count against. The
+    /// bot enforces them across all replicas. Defaults to no limit.
+    #[doc(alias("rate limit", "throttle"))]
     fn pace(&self, _chat: &ChatKey) -> Pace {
         Pace::default()
     }
 
-    /// The longest that one send may take (default 2 min). One that takes longer is dropped, and
-    /// whether it arrived is unknown.
+    /// Returns the timeout for one send. Defaults to 2 minutes. A send that times out is canceled,
+    /// and its outcome is unknown.
     fn send_timeout(&self) -> Duration {
         Duration::from_secs(120)
     }
 
-    /// Routes it wants on the public listener, under `/webhooks/{id}` (nested by the bot's router).
+    /// Returns the handler for requests to `/webhooks/{id}` on the public listener, or `None` if
+    /// the provider has no webhook.
     fn webhook(&self) -> Option<Arc<dyn Webhook>>;
 }
 
@@ -473,37 +515,39 @@ impl<P: Provider + ?Sized> Provider for Arc<P> {
     }
 }
 
-/// A request to a provider's webhook, body read and bounded.
+/// An HTTP request to a provider's webhook. The body has been read in full, subject to a size
+/// limit.
 #[derive(Debug, Clone)]
 pub struct WebhookRequest {
-    /// `GET`, `POST`, …
+    /// The HTTP method, such as `GET` or `POST`.
     pub method: String,
-    /// The path below the provider's own.
+    /// The path relative to `/webhooks/{id}`.
     pub path: String,
     /// The query string, without `?`.
     pub query: String,
-    /// Headers, names in lower case.
+    /// The request headers, with lowercase names.
     pub headers: Vec<(String, String)>,
     /// The raw body.
     pub body: bytes::Bytes,
 }
 
-/// Its answer.
+/// The HTTP response to a [`WebhookRequest`].
 #[derive(Debug, Clone)]
 pub struct WebhookResponse {
-    /// The status.
+    /// The HTTP status code.
     pub status: u16,
-    /// Further headers.
+    /// Additional response headers.
     pub headers: Vec<(String, String)>,
-    /// The body.
+    /// The response body.
     pub body: bytes::Bytes,
 }
 
-/// What answers a provider's webhook. Free of any HTTP framework, so that a provider can be used
-/// with each.
+/// The handler for a provider's webhook. It does not depend on an HTTP framework, so it can be
+/// mounted in any server.
 #[async_trait]
 pub trait Webhook: Send + Sync + 'static {
-    /// Answers one request; `link` leads to the bot, `store` to its data.
+    /// Handles one request. Use `link` to deliver messages to the bot, and `store` to read its
+    /// data.
     async fn handle(
         &self,
         request: WebhookRequest,

@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-/// So many in so long, at whatever moments of it.
+/// A rate limit: a maximum number of messages in any period of a given length.
+#[doc(alias("rate limit"))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
     pub(crate) most: u32,
@@ -13,12 +14,12 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// So many in so long; of none, one.
+    /// Creates a limit of `most` messages in any period of length `per`. Zero is treated as one.
     pub const fn new(most: u32, per: Duration) -> Self {
         Self { most: if most == 0 { 1 } else { most }, per }
     }
 
-    /// So many a second.
+    /// Creates a limit of `most` messages per second.
     pub const fn per_second(most: u32) -> Self {
         Self::new(most, Duration::from_secs(1))
     }
@@ -35,7 +36,8 @@ impl Rate {
     }
 }
 
-/// What a message counts towards.
+/// The rate limits that apply to an outgoing message.
+#[doc(alias("rate limit", "throttle"))]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pace {
     pub(crate) account: String,
@@ -45,30 +47,30 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// The account that sends it, where a provider has several: they have their limits, and their troubles,
-    /// each on its own.
+    /// Sets the sending account, for a provider that has several. Limits and failures are tracked
+    /// separately for each account.
     #[must_use]
     pub fn account(mut self, account: impl Into<String>) -> Self {
         self.account = account.into();
         self
     }
 
-    /// What all messages of the account may be together.
+    /// Sets the limit for all of the account's messages combined.
     #[must_use]
     pub fn all(mut self, rate: Rate) -> Self {
         self.all = Some(rate);
         self
     }
 
-    /// What they may be in this chat.
+    /// Sets the limit for messages to this chat.
     #[must_use]
     pub fn chat(mut self, rate: Rate) -> Self {
         self.chat = Some(rate);
         self
     }
 
-    /// Where two chats are told to wait at the same time, all of the account wait: the platform does not say
-    /// which limit was met.
+    /// Pauses the whole account if two of its chats are rate limited at the same time. Use this
+    /// option if the platform does not report which limit was reached.
     #[must_use]
     pub fn pauses(mut self) -> Self {
         self.pauses = true;

@@ -73,7 +73,9 @@ impl Service<Name> for Names {
             let found = tokio::net::lookup_host((name.as_str(), 0)).await?;
             let found: Vec<_> = found.filter(|at| !public || is_public(at.ip())).collect();
             match found.is_empty() {
-                true => Err(io::Error::other(format!("{name} is at no public address"))),
+                true => {
+                    Err(io::Error::other(format!("{name} does not resolve to a public address")))
+                }
                 false => Ok(found.into_iter()),
             }
         })

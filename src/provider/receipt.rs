@@ -17,38 +17,40 @@ const REMEMBERED_MS: u64 = 7 * 24 * 3_600_000;
 /// Tries to advance rows that others advance at the same time.
 const TRIES_MAX: u32 = 8;
 
-/// How far a reply came. A later one is greater.
+/// The delivery status of a reply. Later states compare as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum ReceiptState {
-    /// The provider sent it on.
+    /// The platform has sent the reply.
     Sent,
-    /// It will not arrive.
+    /// The reply could not be delivered.
     Failed,
-    /// It is on the user's device.
+    /// The reply has reached the user's device.
     Delivered,
-    /// The user saw it.
+    /// The user has read the reply.
     Read,
-    /// The user heard it.
+    /// The user has played the audio.
     Played,
 }
 
-/// What became of a reply.
+/// A delivery receipt for a reply. A reply's recorded status only ever advances.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// The chat.
+    /// The chat that the reply was sent to.
     pub chat: ChatKey,
-    /// What the outside calls the reply ([`super::SentId`]); for a receipt for all replies up to an
-    /// instant, that chat's watermark.
+    /// The platform's id for the reply (see [`super::SentId`]). For a receipt that covers all
+    /// replies up to an instant, the name of that chat's watermark.
     pub sent: String,
-    /// How far it came.
+    /// The delivery status.
     pub state: ReceiptState,
-    /// When, ms since the Unix epoch, by the provider's clock; for a watermark, up to when.
+    /// The time of the status change in milliseconds since the Unix epoch, by the platform's clock.
+    /// For a watermark, the instant up to which it applies.
     pub at_ms: u64,
-    /// What the outside says of a failure.
+    /// The platform's error message, if delivery failed.
     pub why: Option<String>,
-    /// A watermark advances with its instant too, not with its state alone.
+    /// Whether the receipt covers all replies up to `at_ms`. A watermark advances when its time
+    /// increases, even if its state stays the same.
     pub watermark: bool,
 }
 

@@ -11,7 +11,7 @@ use crate::content::{Content, Platform};
 use crate::store::{Consistency, OutboxEntry, RowKey, Store, StoreError, Table};
 use crate::types::ChatKey;
 
-/// The key of the outbox of a chat.
+/// Returns the key of a chat's outbox.
 pub fn room(chat: &ChatKey) -> String {
     chat.room()
 }
@@ -29,24 +29,25 @@ pub(crate) fn addressed(mut content: Content) -> Content {
     content
 }
 
-/// What an outbox entry holds.
+/// The content of an outbox entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Body {
-    /// The text.
+    /// The reply's text.
     pub text: String,
-    /// In a group, whom it answers.
+    /// In a group chat, the participant that the reply is for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub participant: Option<String>,
 }
 
 impl Body {
-    /// As it is stored.
+    /// Encodes the body for storage.
     pub fn encode(&self) -> Vec<u8> {
         // Two strings always serialise.
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    /// As it was stored. An entry in another format is shown as it is, so that it is not lost.
+    /// Decodes a stored body. An entry in an unknown format becomes the text unchanged, so that it
+    /// is not lost.
     pub fn decode(bytes: &[u8]) -> Self {
         serde_json::from_slice(bytes).unwrap_or_else(|_| Self {
             text: String::from_utf8_lossy(bytes).into_owned(),
@@ -130,28 +131,28 @@ impl FullReply {
     }
 }
 
-/// One reply.
+/// A reply listed in a chat's outbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
-    /// Stable: the same reply keeps it over retries, crashes and replicas.
+    /// The reply's id, which stays the same across retries, crashes and replicas.
     pub id: String,
-    /// The chat, as its provider names it.
+    /// The provider's id for the chat.
     pub chat: String,
-    /// In a group, whom it answers.
+    /// In a group chat, the participant that the reply is for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub participant: Option<String>,
-    /// Id of the message that caused it.
+    /// The id of the message that caused this reply.
     pub in_reply_to: String,
-    /// The text.
+    /// The reply's text.
     pub text: String,
-    /// The fence it was written under.
+    /// The fencing token under which the reply was written.
     pub fence: u64,
-    /// Orders the replies of one fence.
+    /// The reply's sequence number among those with the same fencing token.
     pub turn_seq: u64,
 }
 
 impl Reply {
-    /// An outbox entry of this chat.
+    /// Creates a reply from an outbox entry of `chat`.
     pub fn from_entry(chat: &str, entry: &OutboxEntry) -> Self {
         let body = Body::decode(&entry.body);
         Self {
@@ -169,7 +170,8 @@ impl Reply {
 /// Entries asked for at once.
 const PAGE: usize = 256;
 
-/// The last `keep` replies of a chat, in the order sent: all that were committed before the call.
+/// Returns the last `keep` replies of a chat in the order they were sent. The result reflects every
+/// commit made before the call.
 pub async fn replies(
     store: &dyn Store,
     channel: &str,

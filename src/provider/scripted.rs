@@ -1,4 +1,4 @@
-//! A provider that plays users: for tests of flows, hand-over and order.
+//! A provider that simulates users, for testing flows, failover and message order.
 //!
 //! ```no_run
 //! # async fn test(bot: botmesh::bot::Bot, provider: botmesh::provider::scripted::ScriptedProvider) {
@@ -38,18 +38,18 @@ fn number() -> u64 {
     SAID.fetch_add(1, Ordering::Relaxed)
 }
 
-/// One reply a user got.
+/// A reply that a simulated user received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heard {
     /// The reply's id.
     pub id: String,
-    /// The text.
+    /// The reply's text.
     pub text: String,
-    /// Id of the message it answers.
+    /// The id of the message that caused this reply.
     pub in_reply_to: String,
-    /// The fence it was written under.
+    /// The fencing token under which the reply was written.
     pub fence: u64,
-    /// Its place among what was said under that fence.
+    /// The reply's sequence number among those with the same fencing token.
     pub turn_seq: u64,
 }
 
@@ -93,7 +93,7 @@ impl Inner {
     }
 }
 
-/// See the module. Cheap to clone: clones are one provider.
+/// A provider that simulates users in tests. Clones are handles to the same provider.
 #[derive(Clone)]
 pub struct ScriptedProvider {
     id: Arc<str>,
@@ -107,12 +107,12 @@ impl fmt::Debug for ScriptedProvider {
 }
 
 impl ScriptedProvider {
-    /// A channel of that id.
+    /// Creates a provider with the given id.
     pub fn new(id: &str) -> Self {
         Self::with(id, false)
     }
 
-    /// A channel of that id that allows one session, as a bot's long poll does (guarantee D1).
+    /// Creates a provider that allows only one connected replica, like a long-polling bot.
     pub fn exclusive(id: &str) -> Self {
         Self::with(id, true)
     }
@@ -122,7 +122,8 @@ impl ScriptedProvider {
         Self { id: id.into(), inner: Arc::new(Inner::new(transcript, changed, exclusive)) }
     }
 
-    /// The same channel at another replica: its users are the same people, who hear both.
+    /// Returns the same channel for use by another replica. Users are shared and receive replies
+    /// from both replicas.
     #[must_use]
     pub fn replica(&self) -> Self {
         let (transcript, changed) = (self.inner.transcript.clone(), self.inner.changed.clone());
@@ -130,48 +131,50 @@ impl ScriptedProvider {
         Self { id: self.id.clone(), inner: Arc::new(inner) }
     }
 
-    /// Whether a bot runs this replica's session.
+    /// Returns `true` if a bot is running this replica's session.
     pub fn is_connected(&self) -> bool {
         self.inner.link.borrow().is_some()
     }
 
-    /// The outside closes this replica's session, and any it opens, until told otherwise.
+    /// Simulates a platform outage. While `up` is `false`, this replica's session is closed, as is
+    /// any that it opens.
     pub fn set_up(&self, up: bool) {
         self.inner.up.send_replace(up);
     }
 
-    /// One user of the channel, in a chat of their own, at this replica.
+    /// Returns a user in a private chat who sends messages to this replica.
     pub fn user(&self, name: &str) -> ScriptedUser {
         ScriptedUser { provider: self.clone(), chat: ChatKey::new(&*self.id, name) }
     }
 
-    /// One participant of a group chat, at this replica.
+    /// Returns a participant of a group chat who sends messages to this replica.
     pub fn participant(&self, chat: &str, name: &str) -> ScriptedUser {
         let chat = ChatKey::new(&*self.id, chat).participant(name);
         ScriptedUser { provider: self.clone(), chat }
     }
 
-    /// The next sends fail like this, one each.
+    /// Makes the next sends fail with these errors, one per send.
     pub fn fail_next(&self, faults: impl IntoIterator<Item = SendError>) {
         self.inner.transcript.lock().faults.extend(faults);
     }
 
-    /// The next send arrives, and its answer never comes: the moment at which a sender may die.
+    /// Makes the next send arrive but never return, so that a test can crash the sender at that
+    /// point.
     pub fn lose_next_answer(&self) {
         self.inner.transcript.lock().answer_lost = true;
     }
 
-    /// This replica's sends stop half way, before anything has arrived, until told otherwise.
+    /// Blocks this replica's sends before they arrive, for as long as `stalled` is `true`.
     pub fn set_stalled(&self, stalled: bool) {
         self.inner.stalled.send_replace(stalled);
     }
 
-    /// How many sends have stopped half way.
+    /// Returns the number of sends that have stalled.
     pub fn stalled(&self) -> usize {
         self.inner.stalled.receiver_count()
     }
 
-    /// How often a reply came again under an id that had arrived.
+    /// Returns how many times a reply was resent with an id that had already arrived.
     pub fn resent(&self) -> u64 {
         self.inner.transcript.lock().resent
     }
@@ -182,7 +185,7 @@ impl ScriptedProvider {
         let found = tokio::time::timeout(PATIENCE, link.wait_for(Option::is_some)).await;
         match found {
             Ok(Ok(link)) => link.clone().expect("the condition asks for it"),
-            _ => panic!("provider {}: no bot ran it within {PATIENCE:?}", self.id),
+            _ => panic!("provider {} was not started by a bot within {PATIENCE:?}", self.id),
         }
     }
 }
@@ -281,7 +284,8 @@ impl ScriptedProvider {
     }
 }
 
-/// A user who says things and listens. Cheap to clone; clones listen on together.
+/// A simulated user who sends messages and receives replies. Clones share their position in the
+/// replies.
 #[derive(Clone, Debug)]
 pub struct ScriptedUser {
     provider: ScriptedProvider,
@@ -289,25 +293,27 @@ pub struct ScriptedUser {
 }
 
 impl ScriptedUser {
-    /// The chat's key.
+    /// Returns the key of the user's chat.
     pub fn chat(&self) -> &ChatKey {
         &self.chat
     }
 
-    /// Says something; returns when the bot has taken it.
+    /// Sends a text message and waits until the bot accepts it.
     ///
     /// # Panics
-    /// Where the bot does not take it.
+    ///
+    /// Panics if the bot does not accept the message.
     pub async fn says(&self, text: &str) -> &Self {
         let id = format!("{}-{}", self.chat.chat, number());
         self.says_as(&id, text).await;
         self
     }
 
-    /// Sends something that is more than text: a picture, a place. `text` is what stands beside it.
+    /// Sends a non-text message, such as an image or a location, with `text` as its caption.
     ///
     /// # Panics
-    /// Where the bot does not take it.
+    ///
+    /// Panics if the bot does not accept the message.
     pub async fn sends(&self, received: Received, text: &str) -> &Self {
         let id = format!("{}-{}", self.chat.chat, number());
         let message = Message::text(id, self.chat.clone(), text).with_received(&received);
@@ -315,29 +321,34 @@ impl ScriptedUser {
         self
     }
 
-    /// Taps the button or row of this title in what was heard last.
+    /// Selects the button or list row with this title in the last reply received.
     ///
     /// # Panics
-    /// Where there is none, or the bot does not take it.
+    ///
+    /// Panics if there is no such choice, or if the bot does not accept the message.
     pub async fn taps(&self, title: &str) -> &Self {
         let last = self.heard().last().map(|heard| self.content_of(heard)).unwrap_or_default();
         let choices = last.choices();
         let Some((id, _)) = choices.iter().find(|choice| choice.1 == title) else {
-            panic!("{}: there is no {title:?} to tap, only {choices:?}", self.chat)
+            panic!(
+                "{}: no button or row is titled {title:?}; the choices are {choices:?}",
+                self.chat
+            )
         };
         self.sends(Received::Choice(Choice::new(*id, title)), title).await
     }
 
-    /// What a reply was, besides its text.
+    /// Returns the full content of a reply, including media and buttons.
     pub fn content_of(&self, heard: &Heard) -> Content {
         let transcript = self.provider.inner.transcript.lock();
         transcript.contents.get(&heard.id).cloned().unwrap_or_default()
     }
 
-    /// Says something under an id of the test's choice; whether it was known.
+    /// Sends a text message with the given id, and returns whether it was a duplicate.
     ///
     /// # Panics
-    /// Where the bot does not take it.
+    ///
+    /// Panics if the bot does not accept the message.
     pub async fn says_as(&self, id: &str, text: &str) -> Delivered {
         self.deliver(Message::text(id, self.chat.clone(), text)).await
     }
@@ -347,43 +358,45 @@ impl ScriptedUser {
         let text = message.text.clone();
         match link.deliver(vec![message]).await {
             Ok(delivered) => delivered[0],
-            Err(error) => panic!("{}: {text:?} was not taken: {error}", self.chat),
+            Err(error) => panic!("{}: the bot did not accept {text:?}: {error}", self.chat),
         }
     }
 
-    /// Says something under an id of the test's choice, where a bot runs this replica's session;
-    /// whether it was taken.
+    /// Tries to send a text message with the given id. Returns `false` if no bot is running this
+    /// replica's session or the bot does not accept the message.
     pub async fn offers(&self, id: &str, text: &str) -> bool {
         let link = self.provider.inner.link.borrow().clone();
         let Some(link) = link else { return false };
         link.deliver(vec![Message::text(id, self.chat.clone(), text)]).await.is_ok()
     }
 
-    /// Listens for the next reply, which has to be this text.
+    /// Waits for the next reply and asserts that it has this text.
     ///
     /// # Panics
-    /// Where it is another, or none comes.
+    ///
+    /// Panics if the text differs or no reply arrives in time.
     pub async fn hears(&self, text: &str) -> &Self {
         let heard = self.next(&format!("{text:?}")).await;
-        assert_eq!(heard.text, text, "{} heard something else", self.chat);
+        assert_eq!(heard.text, text, "{} received an unexpected reply", self.chat);
         self
     }
 
-    /// Listens for the next reply.
+    /// Waits for the next reply and returns it.
     ///
     /// # Panics
-    /// Where none comes.
+    ///
+    /// Panics if no reply arrives in time.
     pub async fn hears_any(&self) -> Heard {
         self.next("anything").await
     }
 
-    /// All this user was told so far, whether listened to or not.
+    /// Returns all replies sent to this user so far, including those not yet awaited.
     pub fn heard(&self) -> Vec<Heard> {
         let transcript = self.provider.inner.transcript.lock();
         transcript.heard.get(&self.chat).cloned().unwrap_or_default()
     }
 
-    /// The texts of [`ScriptedUser::heard`].
+    /// Returns the texts of the replies in [`ScriptedUser::heard`].
     pub fn heard_texts(&self) -> Vec<String> {
         self.heard().into_iter().map(|heard| heard.text).collect()
     }
@@ -403,7 +416,7 @@ impl ScriptedUser {
         match tokio::time::timeout(PATIENCE, next).await {
             Ok(heard) => heard,
             Err(_) => panic!(
-                "{} waited {PATIENCE:?} for {wanted} and has heard only {:?}",
+                "{} waited {PATIENCE:?} for {wanted}, but received only {:?}",
                 self.chat,
                 self.heard_texts()
             ),

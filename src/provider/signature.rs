@@ -11,7 +11,8 @@ use hmac::{Hmac, Mac};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-/// A secret shared with the other side. Never shown.
+/// A secret shared with a platform, used to sign and verify requests. It is redacted in `Debug`
+/// output.
 #[derive(Clone)]
 pub struct Secret(Arc<[u8]>);
 
@@ -22,18 +23,19 @@ impl fmt::Debug for Secret {
 }
 
 impl Secret {
-    /// A secret as it was agreed.
+    /// Creates a secret from its raw bytes.
     pub fn new(secret: impl AsRef<[u8]>) -> Self {
         Self(secret.as_ref().into())
     }
 
-    /// HMAC-SHA256 of the body, in hexadecimal digits.
+    /// Returns the HMAC-SHA256 of `body` in hexadecimal.
     pub fn sign(&self, body: &[u8]) -> String {
         let mac = self.mac(body).finalize().into_bytes();
         mac.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Whether this is the HMAC-SHA256 of the body; `sha256=` may stand before it.
+    /// Returns `true` if `signature` is the hexadecimal HMAC-SHA256 of `body`, with or without a
+    /// `sha256=` prefix.
     pub fn signed(&self, body: &[u8], signature: &str) -> bool {
         let digits = signature.strip_prefix("sha256=").unwrap_or(signature);
         match unhex(digits) {
@@ -42,7 +44,8 @@ impl Secret {
         }
     }
 
-    /// Whether this is the secret itself. What differs in length is told apart in the same time.
+    /// Returns `true` if `token` equals the secret. The comparison takes constant time, even if the
+    /// lengths differ.
     pub fn is(&self, token: &str) -> bool {
         let (own, given) = (Sha256::digest(&self.0), Sha256::digest(token));
         own.ct_eq(&given).into()

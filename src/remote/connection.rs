@@ -65,7 +65,7 @@ pub(super) async fn keep(state: Arc<RemoteState>) -> Infallible {
                 let began = state.clock.now();
                 let why = serve(&state, address, response, &writer).await;
                 drop(close);
-                tracing::warn!(address, why, "the connection to the group ended; opening another");
+                tracing::warn!(address, why, "lost the connection to the cluster; reconnecting");
                 state.disconnected(address, &why);
                 if state.clock.now() - began > PAUSE_MAX {
                     pause = PAUSE_MIN;
@@ -73,7 +73,7 @@ pub(super) async fn keep(state: Arc<RemoteState>) -> Infallible {
                 }
             }
             Err(error) => {
-                tracing::debug!(%error, "no connection to a node");
+                tracing::debug!(%error, "failed to connect to a node");
                 errors.push(error);
                 if errors.len() < all {
                     continue;
@@ -122,7 +122,7 @@ async fn open(
     let response = timeout(OPEN_TIMEOUT, state.http.send(request.body(Body::wrap_stream(body))));
     let mut response = response
         .await
-        .map_err(|_| unreachable(format!("no answer within {OPEN_TIMEOUT:?}")))?
+        .map_err(|_| unreachable(format!("no response within {OPEN_TIMEOUT:?}")))?
         .map_err(|error| match error.refusal() {
             Some(refusal) => ConnectError::refused(address, &refusal),
             None => unreachable(error.cause()),
@@ -152,7 +152,7 @@ async fn refusal(response: &mut Response) -> String {
         }
     }
     let json: serde_json::Value = serde_json::from_slice(&read).unwrap_or_default();
-    json["message"].as_str().unwrap_or("it does not say why").to_owned()
+    json["message"].as_str().unwrap_or("no reason given").to_owned()
 }
 
 /// Reads the node's messages until the connection is of no more use. Returns why.
@@ -176,25 +176,25 @@ async fn serve(
         let silence = if inbox.going_away { DRAIN_TIMEOUT } else { SILENCE_MAX };
         let received = match timeout(silence, response.chunk()).await {
             Ok(received) => received,
-            Err(_) if inbox.going_away => return "the node stops".to_owned(),
+            Err(_) if inbox.going_away => return "the node is shutting down".to_owned(),
             Err(_) => match timeout(LAST_READ, response.chunk()).await {
                 Ok(received) => received,
-                Err(_) => return format!("nothing came from the node for {SILENCE_MAX:?}"),
+                Err(_) => return format!("received nothing from the node for {SILENCE_MAX:?}"),
             },
         };
         match received {
             Ok(Some(bytes)) => frames.push(&bytes),
-            Ok(None) => return "the node has ended it".to_owned(),
+            Ok(None) => return "the node closed the connection".to_owned(),
             Err(error) => return crate::tls::client::Error::from(error).cause(),
         }
         if let Err(error) = inbox.receive(&mut frames) {
             return error.to_string();
         }
         if inbox.going_away && !state.requests.lock().is_in_doubt() {
-            return "the node stops".to_owned();
+            return "the node is shutting down".to_owned();
         }
         if inbox.has_stalled(frames.is_within()) {
-            return format!("the node has executed nothing for {STALL_MAX:?}");
+            return format!("the node has made no progress for {STALL_MAX:?}");
         }
     }
 }

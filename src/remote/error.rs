@@ -11,7 +11,7 @@ pub(super) enum ConnectError {
     #[error("{address}: {why}")]
     Unreachable { address: String, why: String },
     /// It has another secret.
-    #[error("{address} has another secret")]
+    #[error("{address} rejected the cluster secret")]
     Secret { address: String },
     /// The connection cannot be encrypted as it has to be.
     #[error("{why}")]
@@ -20,7 +20,7 @@ pub(super) enum ConnectError {
     #[error("{address}: {why}")]
     Version { address: String, why: String },
     /// It does not know such connections.
-    #[error("{address} does not know such connections")]
+    #[error("{address} does not support remote bots")]
     Unknown { address: String },
 }
 
@@ -39,59 +39,60 @@ impl ConnectError {
     }
 }
 
-/// Why there is no connection to a group.
+/// An error returned when connecting to a remote cluster fails.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RemoteError {
     /// No address was given.
-    #[error("no address was given; name the cluster listener of each node, as `10.0.0.1:9101`")]
+    #[error("no address was given; list each node's cluster listener, such as `10.0.0.1:9101`")]
     NoAddress,
-    /// This is not an address.
-    #[error("`{address}` is no address of a cluster listener; write it as `10.0.0.1:9101`")]
+    /// An address is invalid.
+    #[error("invalid cluster listener address `{address}`; use HOST:PORT, such as `10.0.0.1:9101`")]
     Address {
-        /// What was given.
+        /// The invalid address.
         address: String,
     },
-    /// The nodes have another secret.
+    /// The nodes rejected the cluster secret.
     #[error(
-        "{address} refuses the secret; give the one that the group's nodes have (their \
-         `--secret-file`), or their authority if that is your own"
+        "{address} rejected the cluster secret; use the secret in the nodes' `--secret-file`, or \
+         their CA if they use a custom one"
     )]
     WrongSecret {
-        /// A node that refuses.
+        /// The address of a node that rejected the connection.
         address: String,
     },
-    /// The connection cannot be encrypted.
+    /// A TLS connection could not be established.
     #[error("{why}")]
     Encryption {
-        /// Why, and what to do.
+        /// A description of the problem and its fix.
         why: String,
     },
-    /// The nodes run another version.
-    #[error("{address} does not understand this program: {why}")]
+    /// The nodes run an incompatible version.
+    #[error("{address} is incompatible with this program: {why}")]
     OtherVersion {
-        /// A node that refuses.
+        /// The address of a node that rejected the connection.
         address: String,
-        /// Why, and what to do.
+        /// A description of the problem and its fix.
         why: String,
     },
     /// No node accepted the connection.
     #[error(
-        "no node accepted the connection within {within:?} ({tried}); check that the nodes run and \
-         that these are the addresses of their cluster listeners"
+        "no node accepted the connection within {within:?} ({tried}); check that the nodes are \
+         running and that these are the addresses of their cluster listeners"
     )]
     Unreachable {
-        /// How long was tried.
+        /// How long the client kept trying.
         within: Duration,
-        /// What each node answered.
+        /// The error from each node.
         tried: String,
     },
-    /// No group is assigned to a prefix.
+    /// No cluster is assigned to a namespace.
     #[error(
-        "no group is assigned to the prefix `{prefix}`; assign one to it, or a default for all others"
+        "no cluster is assigned to the namespace `{prefix}`; use `assign` or set a default with \
+         `assign_others`"
     )]
     NoGroup {
-        /// The prefix.
+        /// The namespace that has no cluster.
         prefix: String,
     },
 }
@@ -119,5 +120,5 @@ impl RemoteError {
 /// All errors in one line.
 pub(super) fn listed(errors: &[ConnectError]) -> String {
     let all: Vec<String> = errors.iter().map(ToString::to_string).collect();
-    if all.is_empty() { "none has answered yet".to_owned() } else { all.join("; ") }
+    if all.is_empty() { "no node has responded yet".to_owned() } else { all.join("; ") }
 }

@@ -27,7 +27,7 @@ fn url(address: &str, path: &str) -> String {
 
 impl RemoteGroup {
     fn node(&self) -> Result<String, BlobError> {
-        self.connected_to().ok_or_else(|| BlobError::new("there is no connection to a node"))
+        self.connected_to().ok_or_else(|| BlobError::new("not connected to any node"))
     }
 
     /// Sends a request. Returns the answer if it is a success or `404`.
@@ -48,7 +48,7 @@ impl Blobs for RemoteGroup {
     async fn keep(&self, prefix: &Prefix, id: BlobId, bytes: Bytes) -> Result<(), BlobError> {
         let url = url(&self.node()?, &format!("{prefix}/{id}"));
         match self.send(requests().put(url).body(bytes)).await?.status() {
-            StatusCode::NOT_FOUND => Err(BlobError::new("this node keeps no files")),
+            StatusCode::NOT_FOUND => Err(BlobError::new("this node does not store files")),
             _ => Ok(()),
         }
     }
@@ -62,7 +62,7 @@ impl Blobs for RemoteGroup {
         let mut bytes = BytesMut::new();
         while let Some(chunk) = answer.chunk().await.map_err(|error| failed(error.into()))? {
             if bytes.len() + chunk.len() > BLOB_BYTES_MAX {
-                return Err(BlobError::new("the node sends more than a file may have"));
+                return Err(BlobError::new("the node sent a file that exceeds the size limit"));
             }
             bytes.extend_from_slice(&chunk);
         }
@@ -71,11 +71,11 @@ impl Blobs for RemoteGroup {
         let found = env::off_thread(move || BlobId::of(&hashed)).await.map_err(BlobError::new)?;
         match found == id {
             true => Ok(Some(bytes)),
-            false => Err(BlobError::new("the node sends other bytes than the file's")),
+            false => Err(BlobError::new("the file sent by the node does not match its digest")),
         }
     }
 
-    /// Each node has a directory of its own, which a bot beside it would tend. Here all of them are asked.
+    /// Cleans up files on every node, because no local bot does so for a node's directory.
     async fn tend(&self, prefix: &Prefix, named: &BTreeSet<BlobId>) -> Result<(), BlobError> {
         let names: Vec<String> = named.iter().map(ToString::to_string).collect();
         let names = Bytes::from(names.join("\n"));

@@ -11,10 +11,10 @@ use super::{RemoteError, RemoteGroup};
 use crate::group::Group;
 use crate::types::Prefix;
 
-/// A map from prefixes to groups, for programs that run bots of several prefixes.
+/// A map from namespaces to clusters, for programs that run bots in several namespaces.
 ///
-/// All programs need the same map: a prefix that two groups serve is two bots. A prefix that is assigned to another
-/// group begins there with nothing.
+/// All programs must use the same map: a namespace served by two clusters acts as two separate
+/// bots. Reassigning a namespace does not move its data, so it starts empty on the new cluster.
 ///
 /// ```no_run
 /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
@@ -37,26 +37,30 @@ pub struct RemoteGroups {
 }
 
 impl RemoteGroups {
-    /// An empty map.
+    /// Creates an empty map.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// This group serves this prefix.
+    /// Assigns the namespace `prefix` to the cluster `group`.
     #[must_use]
     pub fn assign(mut self, prefix: Prefix, group: RemoteGroup) -> Self {
         self.assigned.insert(prefix, group);
         self
     }
 
-    /// This group serves all prefixes that no other is assigned to.
+    /// Sets the default cluster for namespaces that are not assigned explicitly.
     #[must_use]
     pub fn assign_others(mut self, group: RemoteGroup) -> Self {
         self.default = Some(group);
         self
     }
 
-    /// The group of a prefix, for its store and its coordinator.
+    /// Returns the cluster for a namespace, from which to build its store and coordinator.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`RemoteError::NoGroup`] if the namespace is not assigned and there is no default.
     pub fn group(&self, prefix: &Prefix) -> Result<Arc<dyn Group>, RemoteError> {
         let group = self.assigned.get(prefix).or(self.default.as_ref());
         let missing = || RemoteError::NoGroup { prefix: prefix.to_string() };

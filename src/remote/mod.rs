@@ -1,11 +1,9 @@
-//! A group of nodes in other processes, for bots that embed none.
+//! A client for running a bot against a cluster in other processes, without embedding a node.
 //!
-//! Problem: a bot and a node need not be one process. The bot may run on a machine that should hold no data, or be
-//! one of many on a few nodes. But coordinator, store and bot are written against a [`Group`], which has a machine
-//! to read. Idea: carry that seam over one connection. A command goes to a node and is answered after *that* node
-//! has applied it; what the node applies for the sessions opened here is pushed, in that order. So the same
-//! coordinator and the same store run on it, with the same rules of leases and turns, and a bot runs on them
-//! unchanged.
+//! Use it if the bot's machine should store no data, or to run many bots on a few nodes. A
+//! [`RemoteGroup`] sends commands over one connection to a node, which responds after applying them
+//! and pushes updates for this client's sessions in order. The store and coordinator follow the
+//! same rules for leases and turns as on an embedded node, so the bot's code does not change.
 //!
 //! ```no_run
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
@@ -26,22 +24,15 @@
 //! # Ok(()) }
 //! ```
 //!
-//! Invariants:
-//! * A session belongs to the group, not to the node that the connection leads to. If that node dies, the next one
-//!   sends the session's state, and the bot goes on with its turns.
-//! * The lease is counted here, from before a renewal was sent.
-//! * A command that was sent and not answered has an unknown outcome, unless it can do nothing twice (see
-//!   `request_queue`).
-//! * The death of a bot is noticed when its lease ends: no supervisor beside a node waits for its process.
+//! # Failure behavior
 //!
-//! | file | holds |
-//! |---|---|
-//! | `groups` | which group serves which prefix |
-//! | `wire` | the messages of both sides |
-//! | `connection`, `send_half` | one connection after the other |
-//! | `request_queue` | requests without an answer |
-//! | `session_cache` | what a session reads without waiting |
-//! | `files` | files, which have requests of their own |
+//! - Sessions belong to the cluster, not to the connected node. If that node fails, the client
+//!   connects to another one and the bot keeps its turns.
+//! - The client measures its lease locally, from before each renewal was sent.
+//! - A command that was sent but received no response has an unknown outcome, unless it is safe to
+//!   resend.
+//! - A crashed remote bot is detected only when its lease expires, because no node's supervisor
+//!   watches its process.
 
 mod connection;
 mod error;
@@ -92,7 +83,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// After so much silence the kernel looks whether the node's machine is still there.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
-/// A group of nodes in other processes. Clones share one connection, which ends with the last of them.
+/// A connection to a cluster that runs in other processes. Clones share the connection, which
+/// closes when the last clone is dropped.
+#[doc(alias("cluster", "client"))]
 #[derive(Clone)]
 pub struct RemoteGroup {
     state: Arc<RemoteState>,
@@ -118,13 +111,16 @@ impl fmt::Debug for RemoteGroup {
 }
 
 impl RemoteGroup {
-    /// Connects to one of the nodes with these cluster listeners, as `10.0.0.1:9101`. Name all of them: if one
-    /// dies, the connection goes to another.
+    /// Connects to a cluster through any of the given cluster listeners, such as `10.0.0.1:9101`.
+    /// List all nodes so that the connection can fail over.
     ///
-    /// The connection is encrypted if the node can do that, by the authority that a group makes of its secret. See
-    /// [`RemoteGroup::connect_with`] for an authority of your own.
+    /// The connection uses TLS if the node supports it, with the certificate authority derived from
+    /// the cluster secret. To use a custom CA, see [`RemoteGroup::connect_with`].
     ///
-    /// Fails at once if all nodes refuse for good, and after 10 s if none could be reached.
+    /// # Errors
+    ///
+    /// Fails immediately if every node rejects the connection permanently, or after 10 seconds if
+    /// no node is reachable.
     pub async fn connect<A: Into<String>>(
         addresses: impl IntoIterator<Item = A>,
         secret: Secret,
@@ -140,7 +136,7 @@ impl RemoteGroup {
         Self::open(addresses, secret, tls).await
     }
 
-    /// As [`RemoteGroup::connect`], encrypted in this way.
+    /// Connects like [`RemoteGroup::connect`], with a custom TLS configuration.
     pub async fn connect_with<A: Into<String>>(
         addresses: impl IntoIterator<Item = A>,
         secret: Secret,
@@ -179,7 +175,7 @@ impl RemoteGroup {
         }))
     }
 
-    /// The node that the connection leads to; `None` while there is none.
+    /// Returns the address of the connected node, or `None` while disconnected.
     pub fn connected_to(&self) -> Option<String> {
         match &*self.state.connection.borrow() {
             ConnectionState::Connected(address) => Some(address.clone()),
@@ -187,7 +183,7 @@ impl RemoteGroup {
         }
     }
 
-    /// For coordinators and stores.
+    /// Returns the cluster as the trait object that stores and coordinators are built from.
     pub fn as_group(&self) -> Arc<dyn Group> {
         Arc::new(self.clone())
     }
@@ -204,7 +200,10 @@ impl RemoteGroup {
         let bytes_max = wire::CLIENT_FRAME_BYTES_MAX - wire::HEAD_BYTES;
         if body.len() > bytes_max {
             let bytes = body.len();
-            let why = format!("a request has {bytes} bytes, and may have {bytes_max}: divide it");
+            let why = format!(
+                "the request of {bytes} bytes exceeds the limit of {bytes_max}; split it into \
+                 smaller requests"
+            );
             return Err(Unavailable::NotServing { why });
         }
         let (answer, answered) = oneshot::channel();
@@ -306,7 +305,8 @@ fn reason(answer: ServerMessage) -> Unavailable {
             ExecuteError::NotExecuted(why) | ExecuteError::OutcomeUnknown(why),
         )) => why,
         _ => {
-            let why = "the node's answer does not fit the request; this is a defect".to_owned();
+            let why = "the node's response does not match the request; this is a bug in Botmesh"
+                .to_owned();
             Unavailable::NotServing { why }
         }
     }
@@ -339,16 +339,14 @@ impl ConnectionState {
     fn trouble(&self) -> String {
         match self {
             Self::Refused(errors) => format!("no node accepts the connection: {}", listed(errors)),
-            Self::Connecting | Self::Connected(_) => {
-                "there is no connection to a node yet".to_owned()
-            }
+            Self::Connecting | Self::Connected(_) => "not connected to any node yet".to_owned(),
         }
     }
 }
 
 #[async_trait]
 impl Group for RemoteGroup {
-    /// None: whatever node the connection leads to may go, and this stays.
+    /// Returns a placeholder, because the client is not tied to any one node.
     fn node_id(&self) -> NodeId {
         0
     }

@@ -85,7 +85,7 @@ impl RemoteState {
         self.level.fetch_max(level, Relaxed);
         self.epoch_ms.store(time_ms.saturating_sub(boot_ms(self.clock.now())), Relaxed);
         if !matches!(&*self.connection.borrow(), ConnectionState::Connected(_)) {
-            tracing::info!(address, "connected to the group");
+            tracing::info!(address, "connected to the cluster");
             self.connection.send_replace(ConnectionState::Connected(address.to_owned()));
         }
     }

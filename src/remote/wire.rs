@@ -189,10 +189,10 @@ pub(crate) fn write_message(id: u64, message: &ServerMessage, onto: &mut Vec<u8>
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
     /// No frame begins like this.
-    #[error("a frame claims {bytes} bytes, and may have {max} at most")]
+    #[error("a frame of {bytes} bytes exceeds the limit of {max}")]
     Length { bytes: usize, max: usize },
     /// The message in it cannot be decoded.
-    #[error("the message in a frame does not decode: {0}")]
+    #[error("failed to decode a frame: {0}")]
     Decode(#[from] DecodeError),
 }
 

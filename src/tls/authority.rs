@@ -144,7 +144,7 @@ pub(crate) fn write_certificates(secrets: &[&str], dir: &Path) -> Result<(), Err
     };
     let authorities = secrets.iter().map(|secret| Authority::new(&Seed::of(secret)?));
     let authorities = authorities.collect::<Result<Vec<_>, _>>()?;
-    let none = || Error::Defect { why: "there is no secret".to_owned() };
+    let none = || Error::Defect { why: "no cluster secret was given".to_owned() };
     let (certificate, key) = authorities.first().ok_or_else(none)?.sign(&[])?;
     std::fs::create_dir_all(dir).map_err(|error| failed(dir, error))?;
     let files = [

@@ -60,7 +60,7 @@ impl Options {
 /// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("it did not answer in time")]
+    #[error("the request timed out")]
     Timeout,
     #[error(transparent)]
     Http(#[from] legacy::Error),
@@ -171,7 +171,7 @@ impl Body for Timed {
             return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
         }
         self.over.poll_unpin(context).map(|()| {
-            let late = io::Error::new(io::ErrorKind::TimedOut, "it did not answer in time");
+            let late = io::Error::new(io::ErrorKind::TimedOut, "the request timed out");
             Some(Err(late.into()))
         })
     }
@@ -238,7 +238,8 @@ impl Service<Uri> for Connector {
         let (mut connector, within) = (self.clone(), self.within);
         let connect = async move { connector.connect(uri).await.map(TokioIo::new) };
         async move {
-            let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no connection in time");
+            let late =
+                |_| io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out");
             timeout(within, connect).await.map_err(late)?
         }
         .boxed()
@@ -258,7 +259,7 @@ impl Connector {
         let refusal = match connector.connect(name, stream).await {
             Ok(stream) => {
                 if self.tls.is_well(&address) {
-                    tracing::info!(%address, "encrypted from now on");
+                    tracing::info!(%address, "connections to this node now use TLS");
                 }
                 return Ok(Stream::Encrypted(Box::new(stream.into())));
             }
@@ -280,7 +281,8 @@ impl Connector {
         if self.tls.is_news(address, "plain") {
             tracing::warn!(
                 %address,
-                "it speaks no TLS: what is said to it, the cluster secret too, goes in clear"
+                "the node does not support TLS; all traffic to it, including the cluster secret, \
+                 is sent in plaintext"
             );
         }
         Ok(stream)

@@ -4,52 +4,52 @@ use std::path::PathBuf;
 
 use rustls::{AlertDescription, CertificateError, InvalidMessage};
 
-/// Why certificates cannot be used.
+/// An error returned when certificates cannot be loaded, validated or created.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A file cannot be read.
     #[error("cannot read {}: {why}", path.display())]
     Read {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// The system's word.
+        /// The operating system's error message.
         why: String,
     },
     /// A file cannot be written.
     #[error("cannot write {}: {why}", path.display())]
     Write {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// The system's word.
+        /// The operating system's error message.
         why: String,
     },
-    /// A file holds something else.
-    #[error("{} holds no {expected} in PEM form", path.display())]
+    /// A file does not contain the expected PEM data.
+    #[error("{} does not contain a PEM-encoded {expected}", path.display())]
     NotPem {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What was looked for.
+        /// The kind of data that was expected.
         expected: &'static str,
     },
-    /// The certificate is not of the authority, has ended, or is not for nodes.
+    /// The certificate is untrusted, has expired or is not valid for a node.
     #[error("the certificate {} cannot be used: {why}", path.display())]
     Certificate {
-        /// Its file.
+        /// The path of the certificate file.
         path: PathBuf,
-        /// Why.
+        /// The reason why the certificate was rejected.
         why: String,
     },
-    /// The key is another certificate's.
-    #[error("the key {} does not belong to the certificate", path.display())]
+    /// The private key does not match the certificate.
+    #[error("the private key {} does not match the certificate", path.display())]
     Key {
-        /// Its file.
+        /// The path of the key file.
         path: PathBuf,
     },
-    /// What cannot be.
-    #[error("no certificate could be made: {why}; this is a defect")]
+    /// Generating a certificate failed unexpectedly. This is a bug.
+    #[error("failed to generate a certificate: {why}; this is a bug in Botmesh")]
     Defect {
-        /// Why.
+        /// The cause of the failure.
         why: String,
     },
 }
@@ -70,28 +70,28 @@ impl From<rustls::Error> for Error {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error(
-        "{address} speaks no TLS, and here it is required; upgrade that node and start it without \
-         `tls = off`, or say `tls = prefer` here"
+        "{address} does not support TLS, which is required here; upgrade that node and start it \
+         without `tls = off`, or set `tls = prefer` here"
     )]
     Plain { address: String },
     #[error(
-        "{address} has a certificate of another authority: it was started with another cluster \
-         secret (or `tls_ca`); give both the same"
+        "{address} has a certificate from an untrusted CA; use the same cluster secret (or \
+         `tls_ca`) on both sides"
     )]
     Stranger { address: String },
-    #[error("the certificate of {address} {when}; renew it, and look at both clocks")]
+    #[error("the certificate of {address} {when}; renew it, and check the clocks on both machines")]
     Ended { address: String, when: &'static str },
     #[error(
-        "the certificate of {address} is for other names ({names}); dial it by one of these, or \
-         put this one into the certificate"
+        "the certificate of {address} is valid only for other names ({names}); connect using one \
+         of those names, or add this address to the certificate"
     )]
     Name { address: String, names: String },
     #[error(
-        "{address} refuses this side's certificate ({why}); give both the same cluster secret (or \
-         `tls_ca`)"
+        "{address} rejected our certificate ({why}); use the same cluster secret (or `tls_ca`) on \
+         both sides"
     )]
     Refused { address: String, why: String },
-    #[error("no TLS with {address}: {why}")]
+    #[error("TLS handshake with {address} failed: {why}")]
     Other { address: String, why: String },
 }
 

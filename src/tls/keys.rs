@@ -23,14 +23,14 @@ use serde::{Deserialize, Serialize};
 use super::authority::{Authority, Certified, MEMBER, Seed};
 use super::error::{Error, when};
 
-/// Where the files of an authority of one's own are; all three in PEM form.
+/// The PEM files for using a custom certificate authority (CA).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Files {
-    /// This node's certificate, and what stands between it and the authority.
+    /// This node's certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
-    /// Its key.
+    /// The certificate's private key.
     pub key: PathBuf,
-    /// The certificates of the authorities that are believed.
+    /// The trusted CA certificates.
     pub authorities: PathBuf,
 }
 
@@ -102,7 +102,8 @@ impl Keys {
                     own.push((authority.dialled(), certified(vec![certificate], key)?));
                 }
                 let first = own.first().cloned();
-                let first = first.ok_or(Error::Defect { why: "there is no secret".to_owned() })?;
+                let first =
+                    first.ok_or(Error::Defect { why: "no cluster secret was given".to_owned() })?;
                 let dialled = ServerName::try_from(first.0).map_err(defect)?;
                 ends(roots, first.1, own.into_iter().collect(), Some(dialled))
             }
@@ -186,17 +187,18 @@ fn check(
     as_client.and(for_servers).and_then(|()| by_hosts()).map_err(|error| {
         refused(match &error {
             rustls::Error::InvalidCertificate(why) => match (why, when(why)) {
-                (_, Some(when)) => format!("it {when}; renew it, and look at this machine's clock"),
+                (_, Some(when)) => format!("it {when}; renew it, and check this machine's clock"),
                 (CertificateError::UnknownIssuer | CertificateError::BadSignature, _) => {
-                    "no certificate in `tls_ca` has signed it".to_owned()
+                    "it is not signed by any certificate in `tls_ca`".to_owned()
                 }
                 (CertificateError::InvalidPurposeContext { .. }, _) => {
-                    "it has to be good for clients and for servers (extended key usage)".to_owned()
+                    "its extended key usage must allow both client and server authentication"
+                        .to_owned()
                 }
                 (CertificateError::NotValidForNameContext { presented, .. }, _) => {
                     let names: Vec<&str> = presented.iter().map(|name| bare(name)).collect();
                     let (names, hosts) = (names.join(", "), hosts.join(", "));
-                    format!("it is for {names}, and the others reach this node as {hosts}")
+                    format!("it is valid for {names}, but other nodes reach this node as {hosts}")
                 }
                 _ => error.to_string(),
             },

@@ -1,24 +1,17 @@
-//! Encrypted links to the cluster listener (guarantee K5).
+//! Mutual TLS for connections to the cluster listener.
 //!
-//! Problem: nodes and operators show the cluster secret with every request, and whoever reads it on the way
-//! controls the group. Idea: both ends of a connection prove by certificates that they belong to the group
-//! before a word is said. Nobody has to make these: the group's authority is made of the secret that all have
-//! already ([`authority`]). Who has an authority of one's own gives files.
+//! Nodes and operators send the cluster secret with every request, and anyone who intercepts it
+//! controls the cluster. With TLS, both sides first prove with certificates that they belong to the
+//! cluster. By default, the certificate authority (CA) is derived from the cluster secret, so there
+//! are no certificates to manage ([`Tls::of_secrets`]). To use a custom CA, see [`Tls::of_files`].
 //!
-//! One port serves TLS and plain HTTP, told apart by the first byte of a connection, so that a group moves
-//! over node by node ([`Mode::Prefer`]). Which of them it is, is found out anew at each connection: a node
-//! dials with TLS, and only where the other side answers in plain HTTP it dials again without.
+//! One port serves both TLS and plain HTTP, distinguished by a connection's first byte, so a
+//! cluster can enable TLS one node at a time. With [`Mode::Prefer`], each new connection tries TLS
+//! first and falls back to plaintext only if the peer responds in plain HTTP.
 //!
-//! | module | holds |
-//! |---|---|
-//! | [`authority`] | secret → authority → certificate |
-//! | [`keys`] | what a process proves itself with; how certificates are checked |
-//! | [`client`] | HTTP to cluster listeners, for everything that asks a node |
-//! | [`accept`] | the listener's end |
-//! | [`error`] | refusals |
-//!
-//! Invariants: a secret never leaves in clear where TLS is required, nor to a side that speaks TLS and is not
-//! of the group. Connections that are open when keys change go on; new ones use the new keys.
+//! The secret is never sent in plaintext if TLS is required, and never to a TLS peer with an
+//! untrusted certificate. When keys change, open connections continue and new connections use the
+//! new keys.
 
 pub(crate) mod accept;
 mod authority;
@@ -50,12 +43,12 @@ pub(crate) use keys::Keys;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
-    /// Never.
+    /// Never uses TLS.
     Off,
-    /// Wherever the other side can; the rest goes in clear.
+    /// Uses TLS if the peer supports it, and plaintext otherwise.
     #[default]
     Prefer,
-    /// Always; the rest is refused.
+    /// Always uses TLS, and rejects peers that do not support it.
     Require,
 }
 
@@ -77,13 +70,14 @@ impl FromStr for Mode {
             "off" => Ok(Self::Off),
             "prefer" => Ok(Self::Prefer),
             "require" => Ok(Self::Require),
-            _ => Err("write off, prefer or require".to_owned()),
+            _ => Err("use off, prefer or require".to_owned()),
         }
     }
 }
 
-/// How a process speaks to cluster listeners, and answers at its own. Clones share the keys, which may change
-/// while it runs.
+/// The TLS configuration for connecting to cluster listeners and for serving one. Clones share the
+/// keys, which can be replaced at runtime.
+#[doc(alias("mtls", "encryption"))]
 #[derive(Clone, Debug)]
 pub struct Tls(Arc<Shared>);
 
@@ -106,14 +100,20 @@ struct Held {
 const SAID_MAX: usize = 256;
 
 impl Tls {
-    /// Nothing is encrypted.
+    /// Returns a configuration with TLS disabled.
     pub fn off() -> Self {
         Self::with(Mode::Off, None)
     }
 
-    /// By the authority that the group makes of its secret. `secrets` are all that are accepted, the one in use
-    /// first; `hosts` are the names and addresses by which others reach this process. This takes some 30 ms a
-    /// secret.
+    /// Creates a configuration whose CA is derived from the cluster secret. This takes about 30 ms
+    /// per secret.
+    ///
+    /// `secrets` lists all accepted secrets, with the active one first. `hosts` lists the names and
+    /// addresses at which others reach this process.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `secrets` is empty or a certificate cannot be generated.
     pub fn of_secrets(mode: Mode, secrets: &[&str], hosts: &[&str]) -> Result<Self, Error> {
         match mode {
             Mode::Off => Ok(Self::off()),
@@ -121,8 +121,13 @@ impl Tls {
         }
     }
 
-    /// By certificates of an authority of one's own. `hosts` are the names and addresses by which others reach this
-    /// process; the certificate has to be for all of them.
+    /// Creates a configuration from certificates issued by a custom CA. `hosts` lists the names and
+    /// addresses at which others reach this process.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file cannot be read, the key does not match the certificate, or the certificate
+    /// is not valid for all of `hosts`.
     pub fn of_files(mode: Mode, files: &Files, hosts: &[&str]) -> Result<Self, Error> {
         match mode {
             Mode::Off => Ok(Self::off()),
@@ -139,12 +144,12 @@ impl Tls {
         Self(Arc::new(shared))
     }
 
-    /// Whether connections are encrypted.
+    /// Returns the TLS mode.
     pub fn mode(&self) -> Mode {
         self.0.mode
     }
 
-    /// Takes over the keys of another, for all clones.
+    /// Replaces the keys with those of `other`, in all clones.
     pub fn renew(&self, other: &Self) {
         let held = other.0.held.borrow().clone();
         self.0.held.send_replace(held);
@@ -184,7 +189,7 @@ impl Tls {
         // Whoever only left has no part in this.
         let Some(refusal) = Refusal::of(&caller, error) else { return };
         if self.is_news(&format!("from {caller}"), &refusal.to_string()) {
-            tracing::warn!("a connection was refused: {refusal}");
+            tracing::warn!("rejected a TLS connection: {refusal}");
         }
     }
 

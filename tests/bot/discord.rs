@@ -348,7 +348,7 @@ async fn d4_a_connection_that_ends_is_resumed_and_a_session_that_ends_is_told_of
     api.forget_sessions();
     api.to_all(&Err(4_000));
     let told = next_event(&mut events, |event| match event {
-        Event::Error { error, .. } if error.to_string().contains("session is over") => Some(()),
+        Event::Error { error, .. } if error.to_string().contains("session has ended") => Some(()),
         _ => None,
     });
     told.await;

@@ -187,7 +187,7 @@ async fn d5_what_was_read_is_taken_though_the_session_is_lost() {
     until("it identifies anew", || api.identified().len() == 2).await;
     listens(&api).await;
     assert_eq!(listener.taken(), ["one", "two", "three"]);
-    assert!(listener.left_out().iter().any(|bad| bad.contains("session is over")));
+    assert!(listener.left_out().iter().any(|bad| bad.contains("session has ended")));
     api.says(7, "four");
     until("it goes on", || listener.taken() == ["one", "two", "three", "four"]).await;
 }
@@ -204,7 +204,7 @@ async fn m1_what_the_gateway_says_amiss_does_not_end_the_connection() {
     api.says(7, "hi");
     until("the next is taken", || listener.taken() == ["hi"]).await;
     let left_out = listener.left_out();
-    assert_eq!(left_out, ["frame: it is no JSON", "event: it has no number"]);
+    assert_eq!(left_out, ["frame: invalid JSON", "event: missing sequence number"]);
     assert!(listener.is_unknown("READY") && listener.is_unknown("event without name"));
     assert_eq!((api.identified().len(), api.resumed().len()), (1, 0));
 }

@@ -435,7 +435,10 @@ async fn case_w22_two_programs_do_not_answer_each_other_for_ever() {
     ));
     dovecot.deliver(mail("honest@v.example", "v2@v.example", "s", "hello"));
     dovecot.deliver(mail("sly@v.example", "v3@v.example", "s", "hello"));
-    until("the loop is told of", || told.lock().iter().any(|why| why.contains("turns_max"))).await;
+    until("the loop is told of", || {
+        told.lock().iter().any(|why| why.contains("Email::rate_limit"))
+    })
+    .await;
     dovecot.deliver(mail(ANN, "m@a.example", "s", "still there?"));
     until("others are answered", || !smtp.texts(ANN).is_empty()).await;
     assert_eq!(smtp.texts("away@v.example").len(), 0);

@@ -88,8 +88,11 @@ async fn o1_telegram_gets_and_gives_files() {
     api.keep("f2", vec![0; 20_001]);
     for (id, wanted) in [
         ("f1", "17578 bytes"),
-        ("f2", "the file has more than 20000 bytes"),
-        ("f3", "the file is not there any more: 400: Bad Request: invalid file_id"),
+        (
+            "f2",
+            "the file exceeds the limit of 20000 bytes; raise the limit or ask for a smaller file",
+        ),
+        ("f3", "the file is no longer available: 400: Bad Request: invalid file_id"),
     ] {
         let mut sent = message(7, "");
         sent.as_object_mut().unwrap().remove("text");
@@ -112,8 +115,15 @@ async fn o1_whatsapp_and_messenger_are_given_a_file_before_it_is_said() {
 
     graph.keep("f1", &MENU[..]);
     graph.keep("f2", vec![0; 20_001]);
-    for (n, (id, wanted)) in
-        [("f1", "17578 bytes"), ("f2", "the file has more than 20000 bytes")].iter().enumerate()
+    for (n, (id, wanted)) in [
+        ("f1", "17578 bytes"),
+        (
+            "f2",
+            "the file exceeds the limit of 20000 bytes; raise the limit or ask for a smaller file",
+        ),
+    ]
+    .iter()
+    .enumerate()
     {
         let image = json!({ "id": format!("m{n}"), "from": "491", "timestamp": "1767225600",
             "type": "image", "image": { "id": id, "mime_type": "image/png" } });
@@ -294,7 +304,7 @@ async fn o5_files_by_webhook_are_loaded_from_where_the_author_allows_it() {
 
     let below = format!("{at}/menus");
     let new = || WebhookProvider::new("hook");
-    let nowhere = "is not loaded: allow it by .files_from(..) of hook";
+    let nowhere = "is not allowed: allow it with .files_from(..) on provider hook";
     for (provider, file, wanted) in [
         (new(), "menus/menu.png", nowhere),
         (
@@ -303,7 +313,11 @@ async fn o5_files_by_webhook_are_loaded_from_where_the_author_allows_it() {
             "allow it by .files_from_private(..)",
         ),
         (new().files_from_private(&below).unwrap(), "menus/menu.png", "17578 bytes"),
-        (new().files_from_private(&below).unwrap(), "menus/large.png", "more than 20000 bytes"),
+        (
+            new().files_from_private(&below).unwrap(),
+            "menus/large.png",
+            "exceeds the limit of 20000 bytes",
+        ),
         (new().files_from_private(&below).unwrap(), "menus/elsewhere.png", "status 303"),
         (new().files_from_private(&below).unwrap(), "menus/../secret.png", nowhere),
         (new().files_from_private(&below).unwrap(), "menus/none.png", "status 404"),

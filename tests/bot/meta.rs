@@ -429,7 +429,7 @@ async fn case_w17_a_late_send_is_a_typed_error_and_not_tried_again() {
         _ => None,
     });
     let said = said.await;
-    assert!(said.contains("the time to answer in is over") && said.contains("131047"), "{said}");
+    assert!(said.contains("the messaging window has closed") && said.contains("131047"), "{said}");
     until("the next one goes out", || graph.texts() == ["the next"]).await;
 }
 

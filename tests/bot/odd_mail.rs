@@ -115,9 +115,9 @@ async fn d4_mail_without_an_author_or_with_two_is_refused_and_bounces_make_no_tu
     assert_eq!(unnamed["text"], "hi");
     assert!(unnamed["id"].as_str().unwrap().ends_with(".1"));
     for (raw, wanted) in [
-        ("From: a@a.example\r\nFrom: b@b.example\r\n\r\nhi", "two From"),
+        ("From: a@a.example\r\nFrom: b@b.example\r\n\r\nhi", "more than one From"),
         ("From: a@a.example, b@b.example\r\n\r\nhi", "several"),
-        ("Subject: x\r\n\r\nhi", "no From"),
+        ("Subject: x\r\n\r\nhi", "missing From"),
         ("From: undisclosed-recipients:;\r\n\r\nhi", "nobody"),
         ("From: \"Ann\" <not an address>\r\n\r\nhi", "address"),
         ("\r\n\r\n", "From"),

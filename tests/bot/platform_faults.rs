@@ -194,7 +194,7 @@ async fn p1_td27_a_poller_that_takes_a_webhook_away_says_so() {
     let bot = echo(Bot::builder()).provider(polling(&api)).build().await.unwrap();
     let mut events = bot.events();
     bot.start().await.unwrap();
-    told(&mut events, "a program that relied on it gets nothing any more").await;
+    told(&mut events, "any program that relied on it no longer receives updates").await;
     api.says(7, "hi");
     until("it is heard", || api.sent_to(7) == ["echo: hi"]).await;
 }

@@ -170,8 +170,8 @@ async fn p1_td15_another_program_with_the_same_token_is_told_as_an_error() {
             let _ = client.post(&url).json(&json!({ "timeout": 20 })).send().await;
         }
     });
-    let said = told(&mut events, "polls with this token").await;
-    assert!(said.contains("give it a bot of its own"), "{said}");
+    let said = told(&mut events, "polling with this token").await;
+    assert!(said.contains("give it a separate bot"), "{said}");
     rival.abort();
     api.says(7, "hi");
     until("it goes on", || api.sent_to(7) == ["echo: hi"]).await;
@@ -190,8 +190,8 @@ async fn p1_td18_a_webhook_that_telegram_cannot_reach_is_told_of_and_one_that_is
     let said = told(&mut events, "cannot deliver to the webhook").await;
     assert!(said.contains("certificate verify failed"), "{said}");
     api.drop_webhook();
-    told(&mut events, "it is set again").await;
-    until("it is set again", || api.webhook().is_some_and(|set| set["url"] == url)).await;
+    told(&mut events, "registering it again").await;
+    until("registering it again", || api.webhook().is_some_and(|set| set["url"] == url)).await;
 }
 
 /// Telegram is told of all updates before a point at once, so what one chat has no room for is kept.

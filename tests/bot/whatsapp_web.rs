@@ -446,7 +446,7 @@ async fn d2_what_whatsapp_refuses_is_told_and_not_asked_for_in_a_loop() {
     linked(&api).await;
     let mut events = a.bot.events();
     // (a code, what is said of it)
-    for (code, part) in [(403, "locked the account"), (405, "version of the client")] {
+    for (code, part) in [(403, "locked the account"), (405, "client version")] {
         api.refuse(Some(code));
         let logins = api.logins().len();
         api.drop_connections();

@@ -318,7 +318,7 @@ async fn d6_a_deposed_replica_writes_nothing_and_reads_nothing_anew() {
     let refused = one.put_session(ANN, b"older").await.unwrap_err();
     let said = std::error::Error::source(&refused).map(|why| why.to_string());
     let said = said.unwrap_or_default();
-    assert!(said.contains("no longer leads"), "{refused:?}");
+    assert!(said.contains("lost the provider's leader lease"), "{refused:?}");
     // From then on at once, whatever it is.
     one.delete_session(ANN).await.unwrap_err();
     one.store_pending_inbound("c", "s", "1", b"m").await.unwrap_err();

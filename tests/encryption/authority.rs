@@ -89,12 +89,12 @@ async fn k5_certificates_of_ones_own_are_read_again_while_a_node_runs() {
     new.certify(&operator, 2090);
     operator.believe(&[&new]);
     let (code, said) = asked();
-    assert!(code == 6 && said.contains("another authority"), "{said}");
+    assert!(code == 6 && said.contains("untrusted CA"), "{said}");
     // What cannot be used changes nothing, and is told once.
     node.believe(&[&new]);
     let told = || cluster.nodes[0].printed().matches("still using the previous ones").count();
     wait_until("a word about the certificate", async || told() == 1).await;
-    assert!(cluster.nodes[0].printed().contains("no certificate in `tls_ca` has signed it"));
+    assert!(cluster.nodes[0].printed().contains("not signed by any certificate in `tls_ca`"));
     new.certify(&node, 2090);
     wait_until("the node's new certificate", async || asked().0 == 0).await;
     assert!(told() <= 2, "{}", cluster.nodes[0].printed());
@@ -125,16 +125,16 @@ fn k5_files_that_no_peer_would_believe_are_refused_at_the_start() {
     own.certify(&files, 2001);
     refused("it has expired");
     other.certify(&files, 2090);
-    refused("no certificate in `tls_ca` has signed it");
+    refused("not signed by any certificate in `tls_ca`");
     own.sign(&files, &CertificateParams::new(["10.0.0.1".to_owned()]).unwrap());
-    refused("it is for 10.0.0.1, and the others reach this node as 127.0.0.1");
+    refused("it is valid for 10.0.0.1, but other nodes reach this node as 127.0.0.1");
     let mut for_clients = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     for_clients.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     own.sign(&files, &for_clients);
-    refused("good for clients and for servers");
+    refused("both client and server authentication");
     own.certify(&files, 2090);
     fs::write(&files.key, KeyPair::generate().unwrap().serialize_pem()).unwrap();
-    refused("does not belong to the certificate");
+    refused("does not match the certificate");
     fs::write(&files.certificate, "hello").unwrap();
     refused("cert.pem holds no certificate");
     fs::remove_file(&files.certificate).unwrap();

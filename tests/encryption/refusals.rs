@@ -23,7 +23,7 @@ async fn k5_who_has_another_secret_is_refused_and_told_why_once() {
     let other = cluster.root().join("other");
     fs::write(&other, "the-secret-of-another-group").unwrap();
     let (code, said) = status(&cluster, 0, &other, &[]);
-    assert!(code == 6 && said.contains("another cluster secret"), "{said}");
+    assert!(code == 6 && said.contains("use the same cluster secret"), "{said}");
 
     let second = cluster.add_node();
     cluster.nodes[second].use_secret(&other);
@@ -43,7 +43,7 @@ async fn k5_where_tls_is_required_plain_connections_get_its_health_and_the_conso
     let mut cluster = Cluster::start(group(1, "off")).await;
     let secret = cluster.root().join("secret");
     let (code, said) = status(&cluster, 0, &secret, &["--tls", "require"]);
-    assert!(code == 6 && said.contains("speaks no TLS"), "{said}");
+    assert!(code == 6 && said.contains("does not support TLS"), "{said}");
     cluster.nodes[0].kill();
     cluster.nodes[0].env = vec![("BOTMESH_TLS".to_owned(), "require".to_owned())];
     cluster.restart(0).await;

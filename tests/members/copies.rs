@@ -90,7 +90,7 @@ async fn report_p24_a_copy_of_a_running_group_is_refused_and_the_group_serves_on
         let ended = copied.wait_ended(PATIENCE).await;
         let printed = copied.printed();
         assert_eq!(ended.code(), Some(DIRECTORY), "{printed}");
-        assert!(printed.contains(&format!("runs at {}", node.cluster)), "{printed}");
+        assert!(printed.contains(&format!("is running at {}", node.cluster)), "{printed}");
         assert!(printed.contains("start with an empty directory"), "{printed}");
     }
     stop.store(true, Ordering::Relaxed);

@@ -17,20 +17,21 @@ const API: &str = "https://discord.com/api/v10";
 /// Between two identifies, at least: what Discord asks for.
 const IDENTIFY_EVERY: Duration = Duration::from_secs(5);
 
-/// What a bot may ask to be told of ([`Discord::intents`]).
+/// Gateway intents, which select the events that a bot receives. See [`Discord::intents`].
 pub mod intents {
     /// Guilds, their channels and threads.
     pub const GUILDS: u64 = 1;
-    /// Messages in the channels of guilds.
+    /// Messages in guild channels.
     pub const GUILD_MESSAGES: u64 = 1 << 9;
-    /// Private messages.
+    /// Direct messages.
     pub const DIRECT_MESSAGES: u64 = 1 << 12;
-    /// What messages say; to be granted in Discord's developer portal. Without it a bot in a guild is
-    /// told the content of those messages only that mention it.
+    /// The content of messages. Enable this intent in Discord's developer portal. Without it, a bot
+    /// in a guild receives the content only of messages that mention it.
     pub const MESSAGE_CONTENT: u64 = 1 << 15;
 }
 
-/// See the module. Cheap to clone; clones are the same provider.
+/// A Discord provider. See the [module documentation](crate::provider::discord) for details. Clones are handles to the
+/// same provider.
 #[derive(Clone)]
 pub struct Discord {
     pub(crate) id: String,
@@ -53,7 +54,7 @@ impl fmt::Debug for Discord {
 }
 
 impl Discord {
-    /// A bot of that token under that id.
+    /// Creates a provider with the given id and bot token.
     pub fn new(id: impl Into<String>, token: impl Into<Arc<str>>) -> Self {
         Self {
             id: id.into(),
@@ -68,31 +69,34 @@ impl Discord {
         }
     }
 
-    /// What it is told of: [`intents`], added together. By default, messages in guilds, private
-    /// messages, and what they say. Other intents begin another session.
+    /// Sets the gateway [`intents`], combined with `|`. Defaults to guild messages, direct messages
+    /// and message content. Changing the intents starts a new gateway session.
     #[must_use]
     pub fn intents(mut self, intents: u64) -> Self {
         self.intents = intents;
         self
     }
 
-    /// Where the API is, with its version: `https://discord.com/api/v10`. It says where the gateway
-    /// is, which is only then talked to in plain text where this address is plain, too.
+    /// Sets the base URL of the API, including its version. Defaults to
+    /// `https://discord.com/api/v10`.
+    ///
+    /// The API supplies the gateway URL. A plaintext gateway is accepted only if this URL is also
+    /// plaintext.
     #[must_use]
     pub fn base_url(mut self, url: impl Into<String>) -> Self {
         self.base_url = url.into().trim_end_matches('/').to_owned();
         self
     }
 
-    /// How long to leave between two identifies at least (default 5 s, as Discord asks; less is for
-    /// other servers).
+    /// Sets the minimum interval between IDENTIFY requests. Defaults to 5 seconds, as Discord
+    /// requires. Use a shorter interval only with other servers.
     #[must_use]
     pub fn identify_every(mut self, pause: Duration) -> Self {
         self.identify_every = pause;
         self
     }
 
-    /// The key of a channel: a private chat, or a guild's channel without its participants.
+    /// Returns the key of a direct message channel, or of a guild channel as a whole.
     pub fn chat(&self, channel: &str) -> ChatKey {
         ChatKey::new(&self.id, channel)
     }

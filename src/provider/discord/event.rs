@@ -38,7 +38,7 @@ impl Discord {
     }
 
     fn message(&self, data: &Value) -> Result<Message, Not> {
-        let author = data.get("author").ok_or(Not::Good("it does not say who wrote"))?;
+        let author = data.get("author").ok_or(Not::Good("missing author"))?;
         let by_program = |field: &str| author.get(field).and_then(Value::as_bool) == Some(true);
         if by_program("bot") || by_program("system") || text(data, "webhook_id").is_some() {
             return Err(Not::Said);
@@ -48,8 +48,8 @@ impl Discord {
             0 | 19 => {}
             other => return Err(Not::Handled(format!("message of type {other}"))),
         }
-        let id = id(data, "id").ok_or(Not::Good("it has no id"))?;
-        let chat = self.key(data, author).ok_or(Not::Good("it does not say in which channel"))?;
+        let id = id(data, "id").ok_or(Not::Good("missing id"))?;
+        let chat = self.key(data, author).ok_or(Not::Good("missing channel id"))?;
         let said = text(data, "content").unwrap_or_default();
         // What was forwarded has its text there.
         let forwarded =
@@ -95,15 +95,15 @@ impl Discord {
             Some(3) => ("callback", pressed(payload), false),
             Some(5) => ("form", filled_in(payload), true),
             Some(other) => return Err(Not::Handled(format!("interaction of type {other}"))),
-            None => return Err(Not::Good("it has no type")),
+            None => return Err(Not::Good("missing type")),
         };
         let user = data.pointer("/member/user").or_else(|| data.get("user"));
-        let user = user.ok_or(Not::Good("it does not say whose it is"))?;
-        let id = id(data, "id").ok_or(Not::Good("it has no id"))?;
-        let chat = self.key(data, user).ok_or(Not::Good("it does not say in which channel"))?;
-        let token = text(data, "token").ok_or(Not::Good("it has no token"))?;
+        let user = user.ok_or(Not::Good("missing user"))?;
+        let id = id(data, "id").ok_or(Not::Good("missing id"))?;
+        let chat = self.key(data, user).ok_or(Not::Good("missing channel id"))?;
+        let token = text(data, "token").ok_or(Not::Good("missing interaction token"))?;
         let application = self::id(data, "application_id");
-        let application = application.ok_or(Not::Good("it does not name the application"))?;
+        let application = application.ok_or(Not::Good("missing application id"))?;
         asked.push(StoredInteraction::new(id, application, token, answers));
         let mut taken = Message::text(id, chat, said);
         taken.kind = kind.to_owned();

@@ -123,14 +123,16 @@ impl<'a> Gateway<'a> {
             let provider = &self.discord.id;
             let wait = match self.outcome_of(end, &mut state).await {
                 End::Again(why, wait) => {
-                    tracing::info!(%provider, %why, "connecting to the gateway again");
+                    tracing::info!(%provider, %why, "reconnecting to the gateway");
                     wait
                 }
                 End::Lost(why) => {
                     if state.lost() {
-                        let why = "the session is over, what was said meanwhile is lost: "
-                            .to_owned()
-                            + &why;
+                        let why =
+                            "the gateway session has ended, and messages sent in the meantime are \
+                             lost: "
+                                .to_owned()
+                                + &why;
                         self.bad("session", &why);
                     }
                     // Each moment more is lost, too; how often it identifies is paced elsewhere.
@@ -149,7 +151,7 @@ impl<'a> Gateway<'a> {
     async fn outcome_of(&self, end: End, state: &mut State) -> End {
         let end = match end {
             End::Again(why, _) if state.is_hopeless() => {
-                End::Lost(format!("{why}, after {RESUMES_MAX} RESUMEs"))
+                End::Lost(format!("{why}, after {RESUMES_MAX} attempts to resume"))
             }
             end => end,
         };
@@ -225,14 +227,14 @@ impl<'a> Gateway<'a> {
             Received::Payload(payload) if payload["op"] == 10 => payload,
             Received::Payload(payload) if payload["op"] == 7 => {
                 *reached = true;
-                return Err(again("the gateway asked for another connection at once"));
+                return Err(again("the gateway immediately requested a reconnect"));
             }
             Received::Closed(code) => return Err(closed(code, resumes)),
             _ => return Err(again("the gateway did not begin with HELLO")),
         };
         let every = hello.pointer("/d/heartbeat_interval").and_then(Value::as_u64);
         let every = every.filter(|ms| (10..=600_000).contains(ms)).map(Duration::from_millis);
-        let every = every.ok_or_else(|| again("HELLO names no interval that makes sense"))?;
+        let every = every.ok_or_else(|| again("HELLO has no valid heartbeat interval"))?;
         Ok((socket, every))
     }
 
@@ -266,7 +268,7 @@ impl<'a> Gateway<'a> {
             let payload = match said {
                 Ok(Received::Payload(payload)) => payload,
                 Ok(Received::Foreign) => {
-                    self.bad("frame", "it is no JSON");
+                    self.bad("frame", "invalid JSON");
                     continue;
                 }
                 Ok(Received::Closed(code)) => break closed(code, resumes),
@@ -284,9 +286,9 @@ impl<'a> Gateway<'a> {
                         break fault.into();
                     }
                 }
-                Some(7) => break again("the gateway asked for it"),
+                Some(7) => break again("the gateway requested a reconnect"),
                 Some(9) if payload["d"] == true => break again("the session was not ready"),
-                Some(9) => break End::Lost("Discord knows it no longer".to_owned()),
+                Some(9) => break End::Lost("Discord invalidated the session".to_owned()),
                 Some(11) => beat.answered = true,
                 _ => {}
             }
@@ -309,7 +311,7 @@ impl<'a> Gateway<'a> {
     ) -> Result<(), End> {
         // Nobody was heard where nobody listened.
         if !beat.answered && !beat.blocked {
-            return Err(again("a heartbeat was not answered"));
+            return Err(again("a heartbeat was not acknowledged"));
         }
         socket.send(&heartbeat(state)).await?;
         beat.sent();
@@ -321,7 +323,7 @@ impl<'a> Gateway<'a> {
         // Whatever it is, the session was let in.
         state.resumes = 0;
         let Some(seq) = payload["s"].as_u64() else {
-            self.bad("event", "it has no number");
+            self.bad("event", "missing sequence number");
             return Ok(());
         };
         let kind = payload["t"].as_str().unwrap_or("event without name").to_owned();
@@ -337,7 +339,7 @@ impl<'a> Gateway<'a> {
         state.pending.push_back(match begun {
             Some(session) => Dispatch::Ready(session),
             None if kind == "READY" && state.session.is_none() => {
-                return Err(again("READY names no session"));
+                return Err(again("READY contains no session"));
             }
             None => Dispatch::Event { seq, kind, data },
         });
@@ -423,7 +425,8 @@ impl<'a> Gateway<'a> {
         let Discord { id, identify_every, .. } = self.discord;
         loop {
             let answer = self.ask().await?;
-            let left = Left::of(&answer).ok_or_else(|| again("no limit of sessions was told"))?;
+            let left = Left::of(&answer)
+                .ok_or_else(|| again("the API returned no session start limit"))?;
             let last = self.link.kept(id, IDENTIFIED).await.map_err(|e| self.refused(e))?;
             let last = last.and_then(|row| serde_json::from_slice::<Identified>(&row).ok());
             let since = |last| self.seen.lock().since(last, now_ms(), std::time::Instant::now());
@@ -435,7 +438,7 @@ impl<'a> Gateway<'a> {
                 kept.map_err(|error| self.refused(error))?;
                 return self.address(&answer);
             };
-            tracing::info!(provider = %id, ?left, ?wait, "waiting until it may identify");
+            tracing::info!(provider = %id, ?left, ?wait, "waiting for the IDENTIFY rate limit");
             tokio::time::sleep(wait.min(BUDGET_WAIT_MAX)).await;
         }
     }
@@ -450,7 +453,7 @@ impl<'a> Gateway<'a> {
 
     fn address(&self, answer: &Value) -> Result<String, End> {
         let url = answer.get("url").and_then(Value::as_str).map(str::to_owned);
-        url.ok_or_else(|| again("the API does not say where the gateway is"))
+        url.ok_or_else(|| again("the API returned no gateway URL"))
     }
 
     /// Tells of something that was left out.
@@ -498,19 +501,21 @@ fn closed(code: Option<u16>, resumes: bool) -> End {
     let refused = |why| End::Closed(Closed::Refused(why));
     match code {
         // Another token may have begun the session; whether this one is good an identify tells.
-        Some(4_004) if resumes => End::Lost("4004: it is not this token's".to_owned()),
+        Some(4_004) if resumes => {
+            End::Lost("4004: the session belongs to a different token".to_owned())
+        }
         Some(4_004) => End::Closed(Closed::Unlinked),
         Some(code @ (4_003 | 4_007 | 4_009)) => End::Lost(format!("closed with {code}")),
-        Some(4_008) => End::Again("closed with 4008: too fast".to_owned(), SLOW_WAIT),
-        Some(4_010) => refused("4010: this is no shard of the bot"),
+        Some(4_008) => End::Again("closed with 4008: rate limited".to_owned(), SLOW_WAIT),
+        Some(4_010) => refused("4010: invalid shard"),
         Some(4_011) => refused("4011: the bot is in too many guilds for one connection"),
-        Some(4_012) => refused("4012: this version of the gateway is no longer spoken"),
-        Some(4_013) => refused("4013: there are no such intents; see Discord::intents"),
+        Some(4_012) => refused("4012: this gateway version is no longer supported"),
+        Some(4_013) => refused("4013: invalid intents; see Discord::intents"),
         Some(4_014) => refused(
-            "4014: it may not have these intents; grant MESSAGE_CONTENT in Discord's developer \
-             portal, or leave it out with Discord::intents",
+            "4014: disallowed intents; enable MESSAGE_CONTENT in Discord's developer portal, or \
+             remove it with Discord::intents",
         ),
         Some(code) => End::Again(format!("closed with {code}"), Duration::ZERO),
-        None => again("the connection broke"),
+        None => again("the connection was lost"),
     }
 }

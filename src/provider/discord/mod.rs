@@ -1,39 +1,49 @@
-//! Discord: the gateway to listen, REST to speak.
+//! A provider for Discord, which receives through the gateway and sends through the REST API.
 //!
 //! ```no_run
 //! use botmesh::provider::discord::Discord;
-//! let discord = Discord::new("discord", "token"); // one replica listens, the others stand by
+//! let discord = Discord::new("discord", "token"); // one replica connects, the others stand by
 //! ```
 //!
-//! Problem of the gateway: whoever connects anew has to *identify*, which Discord allows a bot a thousand
-//! times a day (after that it resets the token), and hears nothing of what was said before. What
-//! replaces that is a *resume*: a session's id and the number of the last event that was handled. Idea: both
-//! are the cursor, which moves in the commit that journals the messages it covers (guarantee D5). So
-//! whichever replica is elected resumes where the last one stopped; events come again until they are
-//! journaled, and their ids make each one turn. A heartbeat, too, tells Discord no more than what is
-//! stored: what it still has to be able to say again is what no majority has.
+//! # Sessions and failover
 //!
-//! An identify is asked for before it is made, and paced by how many are left (`pace`), so that no
-//! loop, on however many replicas, uses them up.
+//! A new gateway session must *identify*, and misses everything sent before it started. Discord
+//! allows 1,000 identifies per day and resets the token beyond that. The provider therefore stores
+//! the session id and the last event number in the same commit as the messages, so a newly elected
+//! replica can *resume* the previous replica's session. Events are redelivered until they are
+//! committed, and are deduplicated by id. Heartbeats also acknowledge only committed events.
 //!
-//! A turn is made by what a user says, or does with a command, a button or a form; edits and deletions make
-//! none, nor does what bots and webhooks say. In a guild the chat is the channel (or thread) and each
-//! participant has their own key; a private channel is a chat of its own. A thread's id may be that of
-//! the message it began with; it is a chat's and no message's, so the two never meet.
+//! Before identifying, the provider checks the remaining quota and slows down as it shrinks, so
+//! that a reconnect loop cannot exhaust it, however many replicas there are.
 //!
-//! *Interactions* are acknowledged after the commit that journals them, which promises the user an answer
-//! within three seconds. The first reply to a command or form *becomes* that answer, by an edit: an edit
-//! made twice is made once, which a follow-up message is not. Other replies are messages under a
-//! nonce, which Discord makes once, too, for some minutes. A command that is handled without a reply
-//! stays "thinking" until its token ends, a quarter of an hour later. A replica that dies between the two
-//! leaves an interaction that Discord shows as failed; its reply comes as a message.
+//! # Handled events
 //!
-//! The protocol is spoken here, over `tokio-tungstenite`, and not by `twilight-gateway`: a shard of that
-//! counts an event as received when it has read it, acknowledges that number by heartbeat and resumes from
-//! it, which is before it is journaled. Events are read as JSON: a field that nobody needs and that is
-//! not what it was must not cost a message. The tests check both sides against twilight.
-//! `tungstenite` logs whole frames at `trace`, and the token is in one of them: whoever sets up the log keeps
-//! it and `tokio_tungstenite` below that, as the command line does.
+//! User messages, commands, button presses and form submissions start a turn. Edits, deletions and
+//! messages from bots or webhooks do not. In a guild, the chat is the channel or thread, and each
+//! participant has a separate chat key. A direct message channel is a single chat. A thread can
+//! have the same id as its first message, but chat ids and message ids never conflict.
+//!
+//! # Interactions
+//!
+//! Discord requires an interaction to be acknowledged within three seconds. The provider
+//! acknowledges it after committing it. The first reply to a command or form edits the deferred
+//! response, because edits are idempotent and follow-up messages are not. Other replies are sent
+//! with a nonce, which Discord deduplicates for a few minutes.
+//!
+//! A command that gets no reply shows "thinking" until its token expires after 15 minutes. If a
+//! replica fails between the commit and the acknowledgement, Discord shows the interaction as
+//! failed, and the reply arrives as a regular message.
+//!
+//! # Implementation and logging
+//!
+//! The provider implements the gateway protocol over `tokio-tungstenite`, because
+//! `twilight-gateway` acknowledges an event as soon as it is read, before it could be committed.
+//! Events are parsed as untyped JSON, so a change to an unused field cannot cause a message to be
+//! lost. The tests check both directions against twilight.
+//!
+//! At the `trace` level, `tungstenite` logs whole frames, including the token. If you configure
+//! logging yourself, disable `trace` for `tungstenite` and `tokio_tungstenite`, as the command line
+//! does.
 
 pub(crate) mod account;
 pub(crate) mod answerable;
@@ -134,7 +144,7 @@ impl Provider for Discord {
         bytes_max: u64,
     ) -> Result<Bytes, FileError> {
         if !self.has_at(&file.id) {
-            let why = "its address is not one of Discord's".to_owned();
+            let why = "the file URL does not belong to Discord".to_owned();
             return Err(FileError::Gone { why });
         }
         self.client.load(&file.id, &[], bytes_max).await

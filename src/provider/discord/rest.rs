@@ -41,7 +41,7 @@ pub(crate) enum RestError {
     #[error(transparent)]
     ApiClient(#[from] OutwardError),
     /// It is to be made again, and later.
-    #[error("rate limited; again in {0:?}")]
+    #[error("rate limited; retry in {0:?}")]
     Wait(Duration),
     /// Discord said no.
     #[error("{status}, code {code}: {said}")]
@@ -97,7 +97,7 @@ impl Discord {
         Err(RestError::Said {
             status: answer.status,
             code: code.unwrap_or_default(),
-            said: text.unwrap_or("without message").to_owned(),
+            said: text.unwrap_or("no message").to_owned(),
         })
     }
 
@@ -155,7 +155,7 @@ impl Discord {
     async fn send_part(&self, delivery: &Delivery, content: &Content) -> Result<SentId, Part> {
         let channel = delivery.chat.chat.as_str();
         if !is_id(channel) {
-            let why = format!("{} is no channel of Discord's", delivery.chat);
+            let why = format!("{} is not a valid Discord channel", delivery.chat);
             return Err(Part::Other(SendError::Refused { why }));
         }
         let mut body = body(content);
@@ -171,7 +171,7 @@ impl Discord {
 /// What Discord calls a message that was made. Where it does not say, something else may have answered.
 pub(crate) fn sent_id(message: &Value) -> Result<SentId, SendError> {
     let id = message.get("id").and_then(Value::as_str).map(|id| SentId(id.to_owned()));
-    let why = || "the answer to it names no message".to_owned();
+    let why = || "the response contains no message id".to_owned();
     id.ok_or_else(|| SendError::OutcomeUnknown { why: why() })
 }
 

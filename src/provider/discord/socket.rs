@@ -25,13 +25,13 @@ const KEEPS_SESSION: u16 = 4_000;
 /// Why a connection failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SocketError {
-    #[error("the gateway is at {0:?}, which is no address to connect to")]
+    #[error("invalid gateway URL {0:?}")]
     Address(String),
-    #[error("the gateway is out of reach: {0}")]
+    #[error("the gateway is unreachable: {0}")]
     Io(#[from] io::Error),
     #[error("the connection to the gateway failed: {0}")]
     Socket(#[from] Box<tungstenite::Error>),
-    #[error("the gateway did nothing within {PATIENCE:?}")]
+    #[error("the gateway did not respond within {PATIENCE:?}")]
     Silent,
 }
 

@@ -28,25 +28,25 @@ const PROBE: Duration = Duration::from_secs(240);
 /// A server may end a session that idles for half an hour (RFC 2177).
 const PROBE_MAX: Duration = Duration::from_secs(25 * 60);
 
-/// Not an address of a mailbox.
+/// An error returned when an email address is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is no address ({why}); write name@domain")]
+#[error("invalid email address {text:?} ({why}); use name@domain")]
 pub struct AddressError {
     text: String,
     why: String,
 }
 
-/// What became of a mail that was handed in.
+/// The result of [`Email::ingest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Ingested {
-    /// It is taken: there is a turn for it.
+    /// The email was accepted and will start a turn.
     Taken,
-    /// It was taken before.
+    /// The email had already been accepted.
     Duplicate,
-    /// It makes no turn, being of this kind: `bounce`, `list mail`, `automatic mail`, …
+    /// The email was skipped and starts no turn.
     Silent {
-        /// Its kind.
+        /// The kind of email, such as `bounce`, `list mail` or `automatic mail`.
         kind: String,
     },
 }
@@ -59,7 +59,8 @@ pub(crate) struct Source {
     pub(crate) from_the_beginning: bool,
 }
 
-/// See the module. Cheap to clone; clones are the same provider.
+/// An email provider. See the [module documentation](crate::provider::email) for details. Clones are handles to the
+/// same provider.
 #[derive(Clone)]
 pub struct Email {
     pub(crate) id: String,
@@ -90,7 +91,11 @@ impl fmt::Debug for Email {
 }
 
 impl Email {
-    /// A bot of that address, under that id.
+    /// Creates a provider with the given id that sends from `address`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `address` is not a valid email address.
     pub fn new(id: impl Into<String>, address: impl AsRef<str>) -> Result<Self, AddressError> {
         let text = address.as_ref();
         let address: Address = text.parse().map_err(|error: lettre::address::AddressError| {
@@ -112,15 +117,17 @@ impl Email {
         })
     }
 
-    /// Reads this mailbox of that server, from what comes after the first start on. One replica reads,
-    /// the others stand by. The mailbox is opened for reading only; nothing in it changes.
+    /// Receives email from `mailbox` on an IMAP server, starting with emails that arrive after the
+    /// bot's first start.
+    ///
+    /// One replica reads the mailbox while the others stand by. The mailbox is opened read-only.
     #[must_use]
     pub fn imap(mut self, server: Server, mailbox: impl Into<String>) -> Self {
         self.source = Some(Source { server, name: mailbox.into(), from_the_beginning: false });
         self
     }
 
-    /// At the first start, what is in the mailbox already is answered, too.
+    /// Also handles the emails that are already in the mailbox when the bot first starts.
     #[must_use]
     pub fn from_the_beginning(mut self) -> Self {
         if let Some(source) = &mut self.source {
@@ -129,36 +136,38 @@ impl Email {
         self
     }
 
-    /// Sends replies by that server.
+    /// Sets the SMTP server for sending replies.
     #[must_use]
     pub fn smtp(mut self, server: Server) -> Self {
         self.smtp = Some(server);
         self
     }
 
-    /// What it is called in its mails.
+    /// Sets the display name in outgoing emails.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
     }
 
-    /// The subject of a mail that answers none.
+    /// Sets the subject of emails that are not replies. Defaults to "A message for you".
     #[must_use]
     pub fn subject(mut self, subject: impl Into<String>) -> Self {
         self.subject = subject.into();
         self
     }
 
-    /// A further address of its own: what comes from it is its own mail and makes no turn.
+    /// Adds another address that belongs to the bot. Emails from it are ignored.
     #[must_use]
     pub fn alias(mut self, address: impl AsRef<str>) -> Self {
         self.aliases.push(address.as_ref().to_lowercase());
         self
     }
 
-    /// How often it looks, also where the server tells of new mail by itself (default 4 minutes, at
-    /// most 25): so long may mail lie unread behind a connection that fell silent.
+    /// Sets how often the mailbox is checked, even if the server pushes notifications. Defaults to
+    /// 4 minutes and is capped at 25.
+    ///
+    /// If the connection fails silently, new emails can be delayed by up to this interval.
     #[must_use]
     pub fn probe_every(mut self, interval: Duration) -> Self {
         self.probe = interval.min(PROBE_MAX);
@@ -182,8 +191,8 @@ impl Email {
         self.timeout(timeout)
     }
 
-    /// The largest mail that is read, in bytes with all attachments (default 10 MiB). A larger one is
-    /// passed by and told of as an error.
+    /// Sets the maximum size of an incoming email in bytes, including attachments. Defaults to 10
+    /// MiB. Larger emails are skipped and reported as errors.
     #[must_use]
     pub fn bytes_max(mut self, bytes: usize) -> Self {
         self.bytes_max = bytes;
@@ -208,14 +217,18 @@ impl Email {
         self.rate_limit(emails, period)
     }
 
-    /// The key of a correspondent.
+    /// Returns the chat key for an email address.
     pub fn chat(&self, address: &str) -> ChatKey {
         ChatKey::new(&self.id, address.trim().to_lowercase())
     }
 
-    /// Takes a mail that came another way: from a mail server's pipe, or from a provider's API. `raw` is
-    /// all of it, header and text. After `Ok` it is journaled; after an error it is to be handed in
-    /// again, but for [`DeliverError::Invalid`].
+    /// Delivers an email received by other means, such as a mail server pipe or an email service's
+    /// API. `raw` is the complete message, including headers. Once this method returns `Ok`, the
+    /// email is committed.
+    ///
+    /// # Errors
+    ///
+    /// After any error other than [`DeliverError::Invalid`], retry with the same email.
     pub async fn ingest(&self, raw: &[u8]) -> Result<Ingested, DeliverError> {
         let until = tokio::time::Instant::now() + START_MAX;
         let link = loop {
@@ -238,7 +251,8 @@ impl Email {
             Identity::Unnamed(digest) => format!("{digest}.1"),
         };
         if raw.len() > self.bytes_max {
-            let why = format!("{} bytes, at most {} are read", raw.len(), self.bytes_max);
+            let why =
+                format!("the email has {} bytes, but the limit is {}", raw.len(), self.bytes_max);
             return Err(DeliverError::Invalid { id, why });
         }
         let said = match self.read(&id, raw) {
@@ -267,8 +281,8 @@ impl Email {
         let Bound { most, within } = self.bound;
         let from = &said.message.chat.chat;
         let why = format!(
-            "{from} had {most} turns within {within:?} or too many in a day; this is taken for a \
-             program's answer to a reply (Email::turns_max)"
+            "{from} exceeded {most} emails within {within:?} or the daily limit; skipping this \
+             email as a likely mail loop (see Email::rate_limit)"
         );
         BadItem { at, why }
     }

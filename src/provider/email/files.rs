@@ -41,7 +41,7 @@ impl Email {
         if file.size.is_some_and(|size| size > bytes_max) {
             return Err(FileError::TooLarge { max: bytes_max });
         }
-        let gone = || FileError::Gone { why: "it is not kept any more".to_owned() };
+        let gone = || FileError::Gone { why: "the attachment is no longer stored".to_owned() };
         let unavailable = |why: String| FileError::Unavailable { why };
         let link = self.link.lock().clone();
         let link = link.ok_or_else(|| unavailable("the bot has not started".to_owned()))?;

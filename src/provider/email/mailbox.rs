@@ -24,23 +24,23 @@ const LOOK_EVERY: Duration = Duration::from_secs(20);
 /// Why a session ended.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MailboxError {
-    #[error("{what}: no answer within {patience:?}")]
+    #[error("{what}: no response within {patience:?}")]
     Silent { what: &'static str, patience: Duration },
-    #[error("not connected: {0}")]
+    #[error("failed to connect: {0}")]
     Connect(#[from] std::io::Error),
-    #[error("there is no access token: {0}")]
+    #[error("failed to get an access token: {0}")]
     Token(#[from] BoxError),
-    #[error("the login was refused: {0}")]
+    #[error("the login was rejected: {0}")]
     Login(ImapError),
     #[error("{0}")]
     Imap(#[from] ImapError),
-    #[error("the server refused: {0}")]
+    #[error("the server rejected the command: {0}")]
     Refused(String),
-    #[error("the server said goodbye")]
+    #[error("the server closed the connection")]
     Goodbye,
-    #[error("the server has no UIDVALIDITY for {0}: it cannot say which mail is new")]
+    #[error("the server reports no UIDVALIDITY for {0}, so new emails cannot be identified")]
     NoUids(String),
-    #[error("the bot takes nothing: {0}")]
+    #[error("failed to deliver emails to the bot: {0}")]
     Journal(String),
 }
 
@@ -156,7 +156,7 @@ impl Mailbox {
             }
             session => session?,
         };
-        let can = within(patience, "its capabilities", session.capabilities()).await?;
+        let can = within(patience, "the server's capabilities", session.capabilities()).await?;
         if can.has_str("ID") {
             // Some let in only programs that say who they are.
             let named = session.id([("name", Some("botmesh")), ("version", Some(VERSION))]);

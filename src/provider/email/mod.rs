@@ -1,4 +1,4 @@
-//! Email: read by IMAP or handed in, answered by SMTP.
+//! An email provider that receives by IMAP or [`Email::ingest`], and replies by SMTP.
 //!
 //! ```no_run
 //! # fn main() -> Result<(), botmesh::provider::email::AddressError> {
@@ -10,21 +10,26 @@
 //! # }
 //! ```
 //!
-//! A chat is a correspondent: their address in lower case. Replies go to it, in the thread of the mail
-//! that they answer (`Reply-To` is told in `extra.reply_to` and not followed: whoever forges a `From` would
-//! have the answers sent to themselves). The text is what the author wrote, without what their program
-//! repeated below it, which is `extra.quoted`.
+//! Each correspondent is a chat, identified by their lowercase address. Replies go to that address,
+//! in the thread of the email that they answer. `Reply-To` is available as `extra.reply_to` but is
+//! not used, because someone who forges `From` could otherwise redirect the replies. The message
+//! text excludes quoted history, which is available as `extra.quoted`.
 //!
-//! Problem of reading: a mailbox remembers for nobody what they have read, a connection that died looks
-//! like a quiet one, and a rebuilt mailbox numbers its mails anew. Idea: one replica reads
-//! ([`Capabilities::exclusive_session`]) and keeps (UIDVALIDITY, UID) as its cursor, which moves in the
-//! commit that journals what it covers (guarantee D5); it idles for [`Email::probe_every`] at most and looks
-//! again, so a silent server is noticed within that and an answer's time; and after a rebuild it
-//! looks through the mailbox by arrival and `Message-ID`. Without [`Email::imap`] mail comes by
-//! [`Email::ingest`], at any replica.
+//! # Reading a mailbox
 //!
-//! What a program wrote makes no turn: bounces, lists, absence notes (RFC 3834). One that does not say so
-//! is stopped by [`Email::rate_limit`]. Replies say that a program wrote them.
+//! One replica reads the mailbox (see [`Capabilities::exclusive_session`]). It stores its position
+//! (UIDVALIDITY and UID) in the same commit as the emails. It waits in IDLE for at most
+//! [`Email::probe_every`] before checking again, so an unresponsive server is detected within that
+//! interval plus the response timeout. If the mailbox is rebuilt and renumbered, the provider finds
+//! new emails by arrival time and `Message-ID`.
+//!
+//! Without [`Email::imap`], pass emails to [`Email::ingest`] on any replica.
+//!
+//! # Mail loops
+//!
+//! Automated emails, such as bounces, mailing list posts and out-of-office replies (RFC 3834),
+//! start no turn. [`Email::rate_limit`] stops auto-responders that do not identify themselves. The
+//! bot marks its own replies as automated.
 
 pub(crate) mod account;
 pub(crate) mod automatic;

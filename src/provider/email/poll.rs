@@ -87,7 +87,7 @@ impl Reader<'_> {
                 Err(End::Failed(error)) => return Err(error),
                 Err(End::MailboxError(fault)) => {
                     self.connected(false);
-                    tracing::warn!(provider = %self.email.id, %fault, "the mailbox is out of reach");
+                    tracing::warn!(provider = %self.email.id, %fault, "the mailbox is unreachable");
                     if fault.is_unlinked() {
                         return Ok(Closed::Unlinked);
                     }
@@ -123,7 +123,7 @@ impl Reader<'_> {
             Some(old) => {
                 tracing::warn!(
                     provider = %self.email.id, was = old.validity, is = mailbox.validity,
-                    "the mailbox was rebuilt; looking it through for what is new"
+                    "the mailbox was rebuilt; scanning it for new emails"
                 );
                 // A second time before the first was looked through: from where that began.
                 let floor = old.at_ms.saturating_sub(SLACK_MS);
@@ -214,7 +214,10 @@ impl Reader<'_> {
             }
             let at = || format!("mail {} of {}", mail.uid, cursor.validity);
             if mail.size > email.bytes_max {
-                let why = format!("{} bytes, at most {} are read", mail.size, email.bytes_max);
+                let why = format!(
+                    "the email has {} bytes, but the limit is {}",
+                    mail.size, email.bytes_max
+                );
                 batch.bad.push(BadItem { at: at(), why });
                 continue;
             }

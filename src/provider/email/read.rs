@@ -31,7 +31,7 @@ impl Email {
     /// Reads a mail that is known by `id`.
     pub(crate) fn read(&self, id: &str, raw: &[u8]) -> Parsed {
         let Some(mail) = MessageParser::default().parse(raw) else {
-            return Parsed::Bad("it has no header".to_owned());
+            return Parsed::Bad("the email has no headers".to_owned());
         };
         let from = match author(&mail) {
             Ok(from) => from,
@@ -145,25 +145,26 @@ fn author(mail: &Mail<'_>) -> Result<String, &'static str> {
     let mut fields = mail.headers().iter().filter(|header| header.name == HeaderName::From);
     let (Some(field), None) = (fields.next(), fields.next()) else {
         return Err(match mail.from() {
-            None => "it has no From",
-            Some(_) => "it has two From fields",
+            None => "missing From header",
+            Some(_) => "more than one From header",
         });
     };
     let from = addresses(&field.value);
     let author = match &from[..] {
-        [] => return Err("its From names nobody"),
+        [] => return Err("the From header is empty"),
         [one] => one.clone(),
         // Several authors: one of them sent it.
         several => {
             let sender = mail.sender().map(|sender| HeaderValue::Address(sender.clone()));
             let sender = sender.map(|sender| addresses(&sender)).unwrap_or_default();
             let sent = sender.first().filter(|sender| several.contains(sender));
-            sent.cloned().ok_or("its From names several, and no Sender says which")?
+            sent.cloned()
+                .ok_or("the From header has several addresses, and no Sender header selects one")?
         }
     };
     match author.parse::<Address>() {
         Ok(_) => Ok(author),
-        Err(_) => Err("its From is no address"),
+        Err(_) => Err("the From header is not a valid address"),
     }
 }
 

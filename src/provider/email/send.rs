@@ -58,13 +58,12 @@ impl Email {
         content: &Content,
     ) -> Result<SentId, SendError> {
         let Some(server) = &self.smtp else {
-            let why = "no server to send by is set (Email::smtp)".to_owned();
+            let why = "no SMTP server is configured; set one with Email::smtp".to_owned();
             return Err(SendError::Refused { why });
         };
-        let to =
-            delivery.chat.chat.parse::<Address>().map_err(|_| SendError::Refused {
-                why: format!("{} is no address", delivery.chat),
-            })?;
+        let to = delivery.chat.chat.parse::<Address>().map_err(|_| SendError::Refused {
+            why: format!("{} is not a valid email address", delivery.chat),
+        })?;
         let thread = self.thread(&delivery.chat.chat).await?;
         let answered = thread.answered(&delivery.in_reply_to);
         let id = self.message_id(&delivery.id);
@@ -81,7 +80,7 @@ impl Email {
     async fn thread(&self, address: &str) -> Result<Thread, SendError> {
         let link = self.link.lock().clone();
         let not_yet = |why: String| SendError::Transport { why };
-        let link = link.ok_or_else(|| not_yet("the provider does not run yet".to_owned()))?;
+        let link = link.ok_or_else(|| not_yet("the provider has not started".to_owned()))?;
         let row = Thread::row(address);
         let thread: Result<Thread, DeliverError> = load(&link, &self.id, &row).await;
         thread.map_err(|error| not_yet(error.to_string()))
@@ -154,12 +153,17 @@ impl Email {
         match verdict {
             Ok(Ok(response)) if response.code().severity == Severity::PositiveCompletion => {}
             Ok(Ok(response)) => {
-                let why = format!("it was given the mail and answered {}", response.code());
+                let why = format!(
+                    "the server responded with {} after receiving the email",
+                    response.code()
+                );
                 return Err(SendError::OutcomeUnknown { why });
             }
             Ok(Err(error)) => return Err(failed(&error, Stage::Text)),
             Err(_elapsed) => {
-                let why = format!("it was given the mail and said nothing for {VERDICT_MAX:?}");
+                let why = format!(
+                    "the server did not respond within {VERDICT_MAX:?} after receiving the email"
+                );
                 return Err(SendError::OutcomeUnknown { why });
             }
         }
@@ -177,7 +181,9 @@ impl Email {
         let max = self.answer_max();
         match tokio::time::timeout(max, answer).await {
             Ok(answer) => answer.map_err(|error| failed(&error, stage)),
-            Err(_elapsed) => Err(SendError::Transport { why: format!("no answer within {max:?}") }),
+            Err(_elapsed) => {
+                Err(SendError::Transport { why: format!("no response within {max:?}") })
+            }
         }
     }
 
@@ -186,7 +192,8 @@ impl Email {
         let hello = |error: SmtpError| failed(&error, Stage::Hello);
         let not_found = |why: String| SendError::Transport { why };
         let addresses = tokio::time::timeout(self.answer_max(), server.addresses()).await;
-        let addresses = addresses.map_err(|_| not_found("its name is not resolved".to_owned()))?;
+        let addresses = addresses
+            .map_err(|_| not_found("timed out resolving the server's host name".to_owned()))?;
         let addresses = addresses.map_err(|error| not_found(error.to_string()))?;
         let name = ClientId::Domain(self.address.domain().to_owned());
         let parameters = match server.security {
@@ -211,8 +218,9 @@ impl Email {
                 Login::Password(password) => (password.to_string(), &MECHANISMS[..]),
                 Login::Token(token) => {
                     let token = tokio::time::timeout(self.answer_max(), token()).await;
-                    let token = token.map_err(|_| not_found("no access token came".to_owned()))?;
-                    let why = |error| not_found(format!("there is no access token: {error}"));
+                    let token = token
+                        .map_err(|_| not_found("timed out getting an access token".to_owned()))?;
+                    let why = |error| not_found(format!("failed to get an access token: {error}"));
                     (token.map_err(why)?, &[Mechanism::Xoauth2][..])
                 }
             };
@@ -222,7 +230,9 @@ impl Email {
         let mut with = Vec::new();
         if !AsRef::<str>::as_ref(&to).is_ascii() {
             if !connection.server_info().supports_feature(Extension::SmtpUtfEight) {
-                let why = format!("{to} has letters that the server does not take");
+                let why = format!(
+                    "{to} contains non-ASCII characters, which the server does not support"
+                );
                 return Err(SendError::Refused { why });
             }
             with.push(MailParameter::SmtpUtfEight);
@@ -234,7 +244,7 @@ impl Email {
         let begun = self.answer(Stage::Envelope, connection.command(Data)).await?;
         if begun.code().severity != Severity::PositiveIntermediate {
             // It would read the text as commands.
-            let why = format!("it answered {} where a text was to come", begun.code());
+            let why = format!("unexpected response {} to the DATA command", begun.code());
             return Err(SendError::Transport { why });
         }
         Ok(connection)
@@ -265,7 +275,7 @@ fn failed(error: &SmtpError, stage: Stage) -> SendError {
         Some(400..500) => SendError::RateLimited { retry_after: LATER },
         // It will not have this bot: a password that somebody has to renew.
         Some(530 | 534 | 535 | 538) => {
-            let why = format!("{why}; the server does not take this login, renew it");
+            let why = format!("{why}; the server rejected the login, so update the credentials");
             SendError::Misconfigured { why }
         }
         Some(_) if stage != Stage::Hello => SendError::Refused { why },

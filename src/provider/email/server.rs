@@ -33,8 +33,8 @@ pub(crate) enum Login {
     Token(Arc<dyn Fn() -> Token + Send + Sync>),
 }
 
-/// A mail server, for reading ([`Email::imap`](super::account::Email::imap)) or for sending
-/// ([`Email::smtp`](super::account::Email::smtp)). Cheap to clone.
+/// The connection settings of a mail server, for [`Email::imap`](super::account::Email::imap) or
+/// [`Email::smtp`](super::account::Email::smtp). Cheap to clone.
 #[derive(Clone)]
 pub struct Server {
     pub(crate) host: String,
@@ -56,17 +56,17 @@ impl fmt::Debug for Server {
 }
 
 impl Server {
-    /// By TLS from the first byte: port 993 for IMAP, 465 for SMTP.
+    /// Connects with implicit TLS, usually on port 993 for IMAP or 465 for SMTP.
     pub fn tls(host: impl Into<String>, port: u16) -> Self {
         Self::new(host.into(), port, Security::Tls)
     }
 
-    /// By TLS after `STARTTLS`, and not at all without: port 143 for IMAP, 587 for SMTP.
+    /// Connects with mandatory `STARTTLS`, usually on port 143 for IMAP or 587 for SMTP.
     pub fn starttls(host: impl Into<String>, port: u16) -> Self {
         Self::new(host.into(), port, Security::StartTls)
     }
 
-    /// In plain text, on this machine. To any other it is refused, but for
+    /// Connects in plaintext. Only a server on this machine is allowed, unless you also call
     /// [`Server::insecure`].
     pub fn plain(host: impl Into<String>, port: u16) -> Self {
         Self::new(host.into(), port, Security::Plain)
@@ -76,15 +76,17 @@ impl Server {
         Self { host, port, security, insecure: false, login: None, roots: Vec::new() }
     }
 
-    /// Who logs in.
+    /// Sets the username and password.
     #[must_use]
     pub fn login(mut self, user: impl Into<String>, password: impl Into<Arc<str>>) -> Self {
         self.login = Some((user.into(), Login::Password(password.into())));
         self
     }
 
-    /// Who logs in by OAuth2 (`XOAUTH2`), as Exchange Online and Gmail want it. The function gives an access token
-    /// that is valid now; it is called at each login, so it should keep one until it ends.
+    /// Logs in with OAuth2 (`XOAUTH2`), as Exchange Online and Gmail require.
+    ///
+    /// `token` must return a valid access token. It is called for every login, so it should cache
+    /// the token until it expires.
     ///
     /// ```no_run
     /// # async fn fresh_token() -> Result<String, std::io::Error> { Ok(String::new()) }
@@ -103,14 +105,15 @@ impl Server {
         self
     }
 
-    /// Speaks plain text to another machine: whoever is on the way reads mail and password.
+    /// Allows plaintext connections to other machines. Anyone on the network path can then read the
+    /// emails and the password.
     #[must_use]
     pub fn insecure(mut self) -> Self {
         self.insecure = true;
         self
     }
 
-    /// Believes certificates of this authority (DER), too.
+    /// Trusts an additional CA certificate (DER).
     #[must_use]
     pub fn root_certificate(mut self, der: Vec<u8>) -> Self {
         self.roots.push(der);
@@ -123,7 +126,11 @@ impl Server {
         let found: Vec<SocketAddr> = found.collect();
         let local = found.iter().all(|address| address.ip().is_loopback());
         if self.security == Security::Plain && !self.insecure && !local {
-            let why = format!("{} is another machine; use TLS, or Server::insecure", self.host);
+            let why = format!(
+                "plaintext connections to the remote host {} are not allowed; use TLS or \
+                 Server::insecure",
+                self.host
+            );
             return Err(io::Error::other(why));
         }
         Ok(found)

@@ -55,11 +55,12 @@ impl Meta {
         content: &Content,
     ) -> Result<SentId, SendError> {
         let Some((account, user)) = delivery.chat.chat.split_once('/') else {
-            let why = format!("{} is no chat of the form account/user", delivery.chat);
+            let why = format!("invalid chat {}: expected account/user", delivery.chat);
             return Err(SendError::Refused { why });
         };
         let Some(token) = self.accounts.get(account) else {
-            let why = format!("no token was given for account {account}; add .account(..)");
+            let why =
+                format!("no token is configured for account {account}; add one with .account(..)");
             return Err(SendError::Refused { why });
         };
         let uploaded = self.upload((account, token), content).await?;
@@ -126,7 +127,8 @@ pub(crate) fn fault(answer: &ApiResponse, said: &Value) -> SendError {
         _ if error.is_null() => answer.foreign().into(),
         _ if UNREACHABLE.contains(&(code, subcode)) => SendError::Refused { why },
         _ if is_access(code) => {
-            let why = format!("{why}; renew the account's token, or grant what it lacks");
+            let why =
+                format!("{why}; renew the account's access token, or grant the missing permission");
             SendError::Misconfigured { why }
         }
         500.. => SendError::Transport { why },

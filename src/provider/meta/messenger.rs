@@ -10,7 +10,7 @@ use crate::types::Message;
 impl Unpacking<'_> {
     pub(crate) fn messenger_entry(&mut self, entry: &Value, at: &str) {
         let Some(account) = text(entry, "id") else {
-            return self.bad(at, "it does not say of which account");
+            return self.bad(at, "missing account id");
         };
         if !self.ours(account) {
             return;
@@ -41,7 +41,7 @@ impl Unpacking<'_> {
     fn messenger_event(&mut self, event: &Value, account: &str, at: &str) {
         let side = |field| event.get(field).and_then(|side| text(side, "id"));
         let Some(sender) = side("sender") else {
-            return self.bad(at, "it does not say who wrote");
+            return self.bad(at, "missing sender");
         };
         let message = event.get("message").unwrap_or(&Value::Null);
         let flag = |name| message.get(name).and_then(Value::as_bool) == Some(true);
@@ -86,7 +86,7 @@ impl Unpacking<'_> {
         sender: &str,
         (at_ms, at): (Option<u64>, &str),
     ) {
-        let Some(id) = text(message, "mid") else { return self.bad(at, "its message has no id") };
+        let Some(id) = text(message, "mid") else { return self.bad(at, "missing message id") };
         let attachments = list(message, "attachments");
         let kind = match attachments.first() {
             Some(attachment) => text(attachment, "type").unwrap_or("attachment"),

@@ -1,8 +1,8 @@
-//! Meta's three: WhatsApp Cloud API, Messenger, Instagram.
+//! A provider for Meta's messaging APIs: WhatsApp Cloud API, Messenger and Instagram.
 //!
-//! They share a way in (one webhook, verified by `GET`, signed, many things in one `POST`) and a way
-//! out (the Graph API); what differs is the shape of an entry and of a send. So this is one provider
-//! with a [`Surface`], and the shapes stand in files of their own.
+//! All three deliver batches of events to a signed webhook and send through the Graph API. They
+//! differ only in payload format, so one provider handles them, with a [`Surface`] to select the
+//! API.
 //!
 //! ```no_run
 //! use botmesh::provider::Secret;
@@ -11,17 +11,18 @@
 //!     .account("1055512345", "access token");
 //! ```
 //!
-//! | request, at `/webhooks/{id}` | answer |
+//! | request to `/webhooks/{id}` | response |
 //! |---|---|
 //! | `GET ?hub.mode=subscribe&hub.verify_token=…&hub.challenge=…` | the challenge, or 403 |
-//! | `POST`, `X-Hub-Signature-256` over the raw body | 200 after the commit of all of it, 401, 400, 503 |
+//! | `POST`, signed with `X-Hub-Signature-256` over the raw body | 200 after all events are committed; otherwise 400, 401 or 503 |
 //!
-//! A chat is `account/user`: the number or page that was written to, and who wrote, by number where
-//! there is one, else by the id Meta gives (a user may have hidden the number); one that is known by both stays
-//! in one chat. Several accounts share one webhook; what comes for an account that was not named is counted and left.
+//! A chat id has the form `account/user`: the phone number or page that received the message, and
+//! the sender. The sender is identified by phone number if available, and otherwise by Meta's user
+//! id. A user known by both stays in one chat. Several accounts can share one webhook. Events for
+//! accounts that were not added with [`Meta::account`] are counted and skipped.
 //!
-//! A turn is made by what a user says: a text, a button, a file, a form. Edits, deletions, reactions
-//! and what the business itself wrote make none: in a conversation they would be taken for an answer.
+//! Texts, button presses, files and forms from users start a turn. Edits, deletions, reactions and
+//! the business's own messages do not, because a conversation would mistake them for answers.
 
 pub(crate) mod files;
 pub(crate) mod graph;
@@ -56,7 +57,7 @@ const GRAPH: &str = "https://graph.facebook.com/v23.0";
 /// Where Instagram's is, for accounts that logged in there.
 const GRAPH_INSTAGRAM: &str = "https://graph.instagram.com/v23.0";
 
-/// Which of the three.
+/// The Meta messaging API that a provider uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Surface {
     /// WhatsApp Cloud API.
@@ -67,7 +68,8 @@ pub enum Surface {
     Instagram,
 }
 
-/// See the module. Cheap to clone.
+/// A provider for one of Meta's messaging APIs. See the [module documentation](self) for details.
+/// Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Meta {
     id: String,
@@ -99,18 +101,19 @@ impl std::fmt::Debug for Token {
 }
 
 impl Meta {
-    /// WhatsApp Cloud API under that id. `app_secret` signs what comes in; `verify_token` is what was
-    /// entered beside the webhook's address.
+    /// Creates a WhatsApp Cloud API provider with the given id. `app_secret` verifies the
+    /// signatures of incoming requests. `verify_token` is the token that you entered with the
+    /// webhook URL in Meta's dashboard.
     pub fn whatsapp(id: impl Into<String>, app_secret: Secret, verify_token: Secret) -> Self {
         Self::new(id.into(), Surface::WhatsApp, app_secret, verify_token)
     }
 
-    /// Messenger under that id.
+    /// Creates a Messenger provider. The arguments are the same as for [`Meta::whatsapp`].
     pub fn messenger(id: impl Into<String>, app_secret: Secret, verify_token: Secret) -> Self {
         Self::new(id.into(), Surface::Messenger, app_secret, verify_token)
     }
 
-    /// Instagram messages under that id.
+    /// Creates an Instagram provider. The arguments are the same as for [`Meta::whatsapp`].
     pub fn instagram(id: impl Into<String>, app_secret: Secret, verify_token: Secret) -> Self {
         Self::new(id.into(), Surface::Instagram, app_secret, verify_token)
     }
@@ -126,22 +129,23 @@ impl Meta {
         Self { id, surface, app_secret, verify_token, base_url, accounts, client, known }
     }
 
-    /// Adds an account: the id of a phone number, page or Instagram account, and the token that
-    /// may send for it.
+    /// Adds an account, given the id of a phone number, page or Instagram account and an access
+    /// token that can send for it.
     #[must_use]
     pub fn account(mut self, account: impl Into<String>, access_token: impl Into<String>) -> Self {
         self.accounts.insert(account.into(), Token(access_token.into()));
         self
     }
 
-    /// Where the Graph API is, with its version: `https://graph.facebook.com/v23.0`.
+    /// Sets the base URL of the Graph API, including its version, such as
+    /// `https://graph.facebook.com/v23.0`.
     #[must_use]
     pub fn base_url(mut self, url: impl Into<String>) -> Self {
         self.base_url = url.into().trim_end_matches('/').to_owned();
         self
     }
 
-    /// The key of the chat between an account and a user.
+    /// Returns the key of the chat between an account and a user.
     pub fn chat(&self, account: &str, user: &str) -> ChatKey {
         ChatKey::new(&self.id, format!("{account}/{user}"))
     }
@@ -157,7 +161,7 @@ impl Meta {
                 let headers = vec![("content-type".to_owned(), "text/plain".to_owned())];
                 WebhookResponse { status: 200, headers, body: challenge.to_owned().into() }
             }
-            _ => ErrorBody::new("not_verified", "the verify token is another").at(403),
+            _ => ErrorBody::new("not_verified", "invalid verify token").at(403),
         }
     }
 
@@ -169,7 +173,11 @@ impl Meta {
     ) -> WebhookResponse {
         let header = request.headers.iter().find(|(name, _)| name == "x-hub-signature-256");
         if !header.is_some_and(|(_, value)| self.app_secret.signed(&request.body, value)) {
-            return ErrorBody::new("bad_signature", "X-Hub-Signature-256 is not the app's").at(401);
+            return ErrorBody::new(
+                "bad_signature",
+                "missing or invalid X-Hub-Signature-256; check the app secret",
+            )
+            .at(401);
         }
         match decode::<unpack::Envelope>(&request.body) {
             Ok(envelope) => {
@@ -254,11 +262,17 @@ impl Webhook for Meta {
             ("GET", "") => self.verify(&request.query),
             ("POST", "") => self.take(request, link, store).await,
             (_, "") => {
-                let mut response = ErrorBody::new("method_not_allowed", "see Allow").at(405);
+                let mut response =
+                    ErrorBody::new("method_not_allowed", "method not allowed; use GET or POST")
+                        .at(405);
                 response.headers.push(("allow".to_owned(), "GET, POST".to_owned()));
                 response
             }
-            _ => ErrorBody::new("not_found", "there is nothing below the webhook").at(404),
+            _ => ErrorBody::new(
+                "not_found",
+                "route not found; Meta sends requests to the webhook's root",
+            )
+            .at(404),
         }
     }
 }

@@ -24,14 +24,14 @@ const NOT_SAID: [&str; 7] = [
 impl Unpacking<'_> {
     pub(crate) fn whatsapp_entry(&mut self, entry: &Value, at: &str) {
         let Some(changes) = entry.get("changes").and_then(Value::as_array) else {
-            return self.bad(at, "it has no list of changes");
+            return self.bad(at, "missing list of changes");
         };
         for (n, change) in changes.iter().enumerate() {
             let at = format!("{at}.changes[{n}]");
             match (text(change, "field"), change.get("value")) {
                 (Some("messages"), Some(value)) => self.whatsapp_value(value, &at),
                 (Some(field), _) => self.unknown(format!("field {field}")),
-                (None, _) => self.bad(at, "it names no field"),
+                (None, _) => self.bad(at, "missing field name"),
             }
         }
     }
@@ -39,7 +39,7 @@ impl Unpacking<'_> {
     fn whatsapp_value(&mut self, value: &Value, at: &str) {
         let metadata = value.get("metadata").unwrap_or(&Value::Null);
         let Some(account) = text(metadata, "phone_number_id") else {
-            return self.bad(format!("{at}.value.metadata"), "it names no phone number's id");
+            return self.bad(format!("{at}.value.metadata"), "missing phone number id");
         };
         if !self.ours(account) {
             return;
@@ -58,9 +58,9 @@ impl Unpacking<'_> {
                     self.seen.extend(identity(value, account, message, sender));
                     self.whatsapp_message(value, account, (message, id, kind, sender));
                 }
-                (None, ..) => self.bad(at, "it has no id"),
-                (_, None, _) => self.bad(at, "it has no type"),
-                (.., None) => self.bad(at, "it does not say who wrote"),
+                (None, ..) => self.bad(at, "missing id"),
+                (_, None, _) => self.bad(at, "missing type"),
+                (.., None) => self.bad(at, "missing sender"),
             }
         }
         for (n, status) in list(value, "statuses").iter().enumerate() {
@@ -134,7 +134,7 @@ impl Unpacking<'_> {
     fn whatsapp_status(&mut self, status: &Value, account: &str, at: &str) {
         let user = text(status, "recipient_id").or_else(|| text(status, "recipient_user_id"));
         let (Some(sent), Some(user)) = (text(status, "id"), user) else {
-            return self.bad(at, "it does not say of which message, or to whom");
+            return self.bad(at, "missing message id or recipient");
         };
         let state = match text(status, "status") {
             Some("sent") => ReceiptState::Sent,
@@ -268,7 +268,7 @@ fn interactive(part: &Value) -> (Option<&str>, Option<Value>) {
 /// An error as Meta describes it: number and title, which hold nothing a user wrote.
 fn said(error: &Value) -> String {
     let code = error.get("code").and_then(Value::as_u64).unwrap_or_default();
-    format!("error {code}: {}", text(error, "title").unwrap_or("without title"))
+    format!("error {code}: {}", text(error, "title").unwrap_or("no title"))
 }
 
 fn digits(number: &str) -> String {

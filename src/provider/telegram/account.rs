@@ -20,7 +20,7 @@ const API: &str = "https://api.telegram.org";
 /// How often it is tried to set the webhook, each time after the wait that is asked for.
 const SET_TRIES_MAX: u32 = 10;
 
-/// See the module. Cheap to clone.
+/// A Telegram provider. See the [module documentation](crate::provider::telegram) for details. Cheap to clone.
 #[derive(Clone)]
 pub struct Telegram {
     pub(crate) id: String,
@@ -49,7 +49,7 @@ impl fmt::Debug for Telegram {
 }
 
 impl Telegram {
-    /// A bot of that token under that id, by long polling.
+    /// Creates a provider with the given id and bot token. It uses long polling by default.
     pub fn new(id: impl Into<String>, token: impl Into<Arc<str>>) -> Self {
         Self {
             id: id.into(),
@@ -65,48 +65,54 @@ impl Telegram {
         }
     }
 
-    /// By webhook instead: Telegram is told this address, at which `/webhooks/{id}` is reached, and
-    /// the secret token that it is to show (1 to 256 of `A–Z a–z 0–9 _ -`).
+    /// Receives updates by webhook instead of long polling.
+    ///
+    /// The provider registers `url` with Telegram; it must lead to this bot's `/webhooks/{id}`.
+    /// Telegram sends `secret_token` with every request. The token must have 1 to 256 characters
+    /// from `A–Z a–z 0–9 _ -`.
     #[must_use]
     pub fn webhook(mut self, url: impl Into<String>, secret_token: Secret) -> Self {
         self.webhook = Some((url.into(), secret_token));
         self
     }
 
-    /// Where the Bot API is: a local server, or a fake.
+    /// Sets the base URL of the Bot API, for a local Bot API server or a mock.
     #[must_use]
     pub fn base_url(mut self, url: impl Into<String>) -> Self {
         self.base_url = url.into().trim_end_matches('/').to_owned();
         self
     }
 
-    /// How long one question for updates may stay open (default 50 s). It is also how long a poller
-    /// that froze may stand in its successor's way.
+    /// Sets the long-polling timeout. Defaults to 50 seconds. This is also the longest that a
+    /// frozen poller can interfere with its successor.
     #[must_use]
     pub fn poll_seconds(mut self, seconds: u64) -> Self {
         self.poll_s = seconds;
         self
     }
 
-    /// Takes what is posted in channels where the bot is an admin as messages, too (kind `channel_post`). What
-    /// it replies stands below the post, for all who read the channel.
+    /// Also handles posts in channels that the bot administers, as messages of kind `channel_post`.
+    /// Replies appear below the post and are visible to all subscribers.
     #[must_use]
     pub fn channel_posts(mut self) -> Self {
         self.channel_posts = true;
         self
     }
 
-    /// How many messages it may send a second (default 30, what Telegram allows; more where the bot pays for
-    /// broadcasts). In one chat it is one a second over time, in a group 20 a minute. By webhook, where all
-    /// replicas send, each has its part. 0 = as fast as it can, for a server of your own
-    /// that is not Telegram.
+    /// Sets the maximum number of messages sent per second. Defaults to 30, Telegram's limit
+    /// without paid broadcasts.
+    ///
+    /// Each private chat is also limited to an average of one message per second, and each group to
+    /// 20 per minute. In webhook mode, the limit is divided among the replicas. Zero disables rate
+    /// limiting, for servers other than Telegram's.
+    #[doc(alias("rate limit"))]
     #[must_use]
     pub fn per_second(mut self, messages: u32) -> Self {
         self.per_second = messages;
         self
     }
 
-    /// The key of a private chat, or of a group without its participants.
+    /// Returns the key of a private chat, or of a group as a whole.
     pub fn chat(&self, chat: i64) -> ChatKey {
         ChatKey::new(&self.id, chat.to_string())
     }
@@ -127,7 +133,9 @@ impl Telegram {
                         telegram.name.get_or_init(|| name.to_owned());
                     }
                 }
-                Err(fault) => tracing::debug!(provider = %telegram.id, %fault, "no name"),
+                Err(fault) => {
+                    tracing::debug!(provider = %telegram.id, %fault, "failed to get the bot's username")
+                }
             }
         });
     }
@@ -141,7 +149,7 @@ impl Telegram {
                 Ok(info) => info,
                 Err(BotApiError::Said { code: 401 | 404, .. }) => return Closed::Unlinked,
                 Err(fault) => {
-                    tracing::debug!(provider = %self.id, %fault, "the webhook cannot be looked at");
+                    tracing::debug!(provider = %self.id, %fault, "failed to check the webhook's status");
                     continue;
                 }
             };
@@ -152,10 +160,10 @@ impl Telegram {
             };
             let set = info.get("url").and_then(Value::as_str).unwrap_or_default();
             if set != url {
-                bad("somebody else has set or removed this bot's webhook; it is set again"
+                bad("another program changed or removed this bot's webhook; registering it again"
                     .to_owned());
                 if let Err(error) = self.set_webhook(url, secret).await {
-                    tracing::warn!(provider = %self.id, %error, "the webhook is not set");
+                    tracing::warn!(provider = %self.id, %error, "failed to register the webhook");
                     continue;
                 }
             }
@@ -165,8 +173,8 @@ impl Telegram {
                 let said = info.get("last_error_message").and_then(Value::as_str);
                 let waiting = info.get("pending_update_count").and_then(Value::as_u64);
                 bad(format!(
-                    "Telegram cannot deliver to the webhook: {}; {} updates wait there",
-                    said.unwrap_or("it does not say why"),
+                    "Telegram cannot deliver to the webhook: {}; {} updates are pending",
+                    said.unwrap_or("no reason given"),
                     waiting.unwrap_or_default()
                 ));
                 continue;
@@ -201,8 +209,10 @@ impl Telegram {
                 }
             }
         }
-        let why =
-            format!("the webhook could not be set in {SET_TRIES_MAX} tries: too many at once");
+        let why = format!(
+            "failed to register the webhook in {SET_TRIES_MAX} attempts because of rate \
+                 limiting"
+        );
         Err(ProviderError { provider: self.id.clone(), why })
     }
 }

@@ -56,7 +56,7 @@ impl Telegram {
                 let description = said.get("description").and_then(Value::as_str);
                 Err(BotApiError::Said {
                     code: said.get("error_code").and_then(Value::as_u64).unwrap_or_default(),
-                    said: description.unwrap_or("without description").to_owned(),
+                    said: description.unwrap_or("no description").to_owned(),
                     retry_after: seconds.map(|s| Duration::from_secs(s).min(RETRY_MAX)),
                     moved_to: parameter("migrate_to_chat_id").and_then(Value::as_i64),
                 })
@@ -77,12 +77,14 @@ pub(crate) fn send_error(fault: BotApiError) -> SendError {
             SendError::RateLimited { retry_after: Duration::from_secs(1) }
         }
         BotApiError::Said { code: 404, said, .. } if said.contains("method not found") => {
-            let why = format!("{said}: what a native form names as its method has to be one");
+            let why = format!("{said}: the method of native content must be a Bot API method");
             SendError::Refused { why }
         }
         // The reply keeps its place.
         BotApiError::Said { code: code @ (401 | 404), said, .. } => {
-            let why = format!("{code}: {said}; the bot's token is none any more, set a new one");
+            let why = format!(
+                "{code}: {said}; the bot token is invalid or was revoked, so set a new one"
+            );
             SendError::Misconfigured { why }
         }
         // A server that restarts answers so to what it may have done already.

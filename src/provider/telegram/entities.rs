@@ -1,14 +1,15 @@
-//! Where an entity stands in a text.
+//! Helpers for locating Telegram message entities in a text.
 //!
-//! Telegram counts in UTF-16 code units and Rust in bytes: an emoji is two of the one and four of
-//! the other. A range taken over as it is cuts a letter in two, or is of another place.
+//! Telegram measures offsets in UTF-16 code units, while Rust uses bytes: a typical emoji is two
+//! code units but four bytes. Using an entity's range without conversion selects the wrong text or
+//! splits a character.
 
 use std::ops::Range;
 
 use serde_json::Value;
 
-/// The range in bytes of a range in UTF-16 code units; `None` where it ends outside of the text or
-/// inside a character.
+/// Converts a range in UTF-16 code units to a byte range. Returns `None` if the range ends outside
+/// the text or inside a character.
 pub fn byte_range(text: &str, offset: usize, length: usize) -> Option<Range<usize>> {
     let end = offset.checked_add(length)?;
     let mut units = 0;
@@ -28,7 +29,7 @@ pub fn byte_range(text: &str, offset: usize, length: usize) -> Option<Range<usiz
     (units == end).then_some(start_at?..text.len())
 }
 
-/// The part of a text that an entity marks.
+/// Returns the part of `text` that `entity` covers.
 pub fn marked<'a>(text: &'a str, entity: &Value) -> Option<&'a str> {
     let number = |field| usize::try_from(entity.get(field)?.as_u64()?).ok();
     text.get(byte_range(text, number("offset")?, number("length")?)?)

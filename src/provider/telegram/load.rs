@@ -26,7 +26,7 @@ impl Telegram {
             fault => FileError::Unavailable { why: fault.to_string() },
         })?;
         let Some(path) = found.get("file_path").and_then(Value::as_str) else {
-            return Err(FileError::Gone { why: "Telegram does not say where it is".to_owned() });
+            return Err(FileError::Gone { why: "Telegram returned no file path".to_owned() });
         };
         let url = format!("{}/file/bot{}/{path}", self.base_url, self.token);
         self.client.load(&url, &[], bytes_max).await

@@ -1,29 +1,38 @@
-//! Telegram, by the Bot API: long polling or a webhook.
+//! A provider for the Telegram Bot API, using long polling or a webhook.
 //!
 //! ```no_run
 //! use botmesh::provider::Secret;
 //! use botmesh::provider::telegram::Telegram;
 //! let polling = Telegram::new("telegram", "123:token"); // one replica polls, the others stand by
 //! let webhook = Telegram::new("telegram", "123:token") // every replica receives
-//!     .webhook("https://bot.example/webhooks/telegram", Secret::new("of_its_own"));
+//!     .webhook("https://bot.example/webhooks/telegram", Secret::new("secret_token"));
 //! ```
 //!
-//! Problem of polling: asking for updates from an offset on *is* the acknowledgement of all before
-//! it, and Telegram serves one poller at a time. Idea: the offset is a cursor, written in the commit
-//! that journals the updates before it (guarantee D5), and the next question is asked after that commit.
-//! So an update is asked for again until it is journaled, and its id makes it one turn however often
-//! it comes, by whichever way.
+//! # Long polling
 //!
-//! Of two that poll, Telegram ends the older one's question (409). So a successor is let in at once, and a
-//! predecessor that froze hears that it is over. Two programs that poll with one token end each other without
-//! end, and each gets a part of the messages: that is told as an error.
+//! Requesting updates from an offset acknowledges all earlier ones. The provider therefore stores
+//! the offset in the same commit as the updates, and polls again only after that commit. An update
+//! is fetched repeatedly until it is committed, and is deduplicated by id, whether it arrives by
+//! polling or by webhook.
 //!
-//! In a group a bot hears commands and replies to its own messages, unless it is an admin or its privacy mode is
-//! off. So there its questions ask for a reply.
+//! Telegram serves one poller at a time and ends the older request with 409. A new replica
+//! therefore takes over immediately, and a frozen predecessor learns that it was replaced. Two
+//! programs that poll with the same token keep interrupting each other and each receive only some
+//! messages. The provider reports this as an error.
 //!
-//! A turn is made by what a user says or presses; edits, what members do, what other bots say and what is posted
-//! in channels ([`Telegram::channel_posts`]) make none. In a group each participant has their own chat key, and a topic is a chat (`-100123/7`). A group that becomes a supergroup has another id: the
-//! event [`ChatMoved`](crate::bot::Event) tells of it, and what is sent to the old id goes to the new.
+//! # Groups
+//!
+//! In a group, a bot receives only commands and replies to its own messages, unless it is an admin
+//! or its privacy mode is off. Its questions in groups therefore prompt the user to reply.
+//!
+//! Each participant has a separate chat key, and each topic is a separate chat (`-100123/7`). A
+//! group's id changes when it becomes a supergroup. The [`ChatMoved`](crate::bot::Event) event
+//! reports this, and replies to the old id are sent to the new one.
+//!
+//! # Handled updates
+//!
+//! User messages and button presses start a turn. Edits, membership changes and messages from other
+//! bots do not. Channel posts start a turn only with [`Telegram::channel_posts`].
 
 pub(crate) mod account;
 pub(crate) mod api;
@@ -151,13 +160,17 @@ impl Webhook for Telegram {
         store: &dyn Store,
     ) -> WebhookResponse {
         if request.method != Method::POST.as_str() || !request.path.trim_matches('/').is_empty() {
-            return ErrorBody::new("not_found", "Telegram posts updates here").at(404);
+            return ErrorBody::new(
+                "not_found",
+                "route not found; Telegram posts updates to the webhook's root",
+            )
+            .at(404);
         }
         let shown = |name: &str| request.headers.iter().find(|header| header.0 == name);
         let shown = shown("x-telegram-bot-api-secret-token");
         let secret = self.webhook.as_ref().map(|(_, secret)| secret);
         if !secret.is_some_and(|secret| shown.is_some_and(|(_, token)| secret.is(token))) {
-            return ErrorBody::new("bad_token", "the secret token is another").at(401);
+            return ErrorBody::new("bad_token", "invalid secret token").at(401);
         }
         match decode::<Value>(&request.body) {
             Ok(update) => {

@@ -115,8 +115,8 @@ impl Poller<'_> {
         match &fault {
             BotApiError::Said { code: 401 | 404, .. } => return Ok(None),
             BotApiError::Said { code: 409, said, .. } if said.contains("webhook") => {
-                let why = "a webhook was set for this bot; polling removed it, and a program that relied on it \
-                           gets nothing any more";
+                let why = "this bot had a webhook, which polling has removed; any program that relied \
+                     on it no longer receives updates";
                 let (at, why) = ("getUpdates".to_owned(), why.to_owned());
                 self.link.notice(&self.telegram.id, Notice::Bad(BadItem { at, why }));
                 let nothing = json!({ "drop_pending_updates": false });
@@ -125,10 +125,10 @@ impl Poller<'_> {
                 ended.await.map_err(|fault| self.fault(fault.to_string()))?;
             }
             BotApiError::Said { code: 409, .. } => {
-                tracing::info!(provider = %self.telegram.id, "another poller has asked meanwhile");
+                tracing::info!(provider = %self.telegram.id, "polling was interrupted by another poller");
                 if self.rival.lock().came(Instant::now()) {
-                    let why = "another program polls with this token, and each of the two gets a part of the \
-                               messages; end it, or give it a bot of its own";
+                    let why = "another program is polling with this token, so each receives only some \
+                         of the messages; stop it, or give it a separate bot";
                     let (at, why) = ("getUpdates".to_owned(), why.to_owned());
                     self.link.notice(&self.telegram.id, Notice::Bad(BadItem { at, why }));
                 }
@@ -153,7 +153,7 @@ impl Poller<'_> {
         let patience = Duration::from_secs(wait_s) + GRACE;
         match self.telegram.call("getUpdates", Some(&asked), patience).await? {
             Value::Array(updates) => Ok(updates),
-            _ => Err(Foreign::odd("the answer holds no list of updates").into()),
+            _ => Err(Foreign::odd("the response contains no list of updates").into()),
         }
     }
 

@@ -49,7 +49,7 @@ impl Telegram {
         content: &Content,
     ) -> Result<SentId, SendError> {
         let Some((chat, topic)) = place(&delivery.chat.chat) else {
-            let why = format!("{} is no chat of Telegram's", delivery.chat);
+            let why = format!("{} is not a valid Telegram chat", delivery.chat);
             return Err(SendError::Refused { why });
         };
         let sent = match self.send_to(chat, topic, content).await {
@@ -61,7 +61,7 @@ impl Telegram {
         let message = sent.map_err(send_error)?;
         match message.get("message_id").and_then(Value::as_i64) {
             Some(id) => Ok(SentId(id.to_string())),
-            None => Err(Foreign::odd("the answer to it names no message").into()),
+            None => Err(Foreign::odd("the response contains no message id").into()),
         }
     }
 

@@ -28,7 +28,7 @@ impl Telegram {
     /// Unpacks one update.
     pub(crate) fn unpack(&self, update: &Value, at: &str, batch: &mut Batch) {
         let Some(number) = update.get("update_id").and_then(Value::as_i64) else {
-            let why = "it has no update_id".to_owned();
+            let why = "missing update_id".to_owned();
             return batch.bad.push(BadItem { at: at.to_owned(), why });
         };
         let id = number.to_string();
@@ -95,7 +95,7 @@ impl Telegram {
     }
 
     fn message(&self, id: String, kind: &str, message: &Value) -> Result<Message, &'static str> {
-        let chat = self.key(message, message.get("from")).ok_or("it does not say in which chat")?;
+        let chat = self.key(message, message.get("from")).ok_or("missing chat id")?;
         let part = |field: &str| message.get(field).and_then(Value::as_str);
         let (text, list) = match (part("text"), part("caption")) {
             (Some(text), _) => (text, "entities"),
@@ -140,7 +140,7 @@ impl Telegram {
     fn callback(&self, id: String, callback: &Value) -> Result<Message, &'static str> {
         let from = callback.get("from");
         let message = callback.get("message").unwrap_or(&Value::Null);
-        let chat = self.key(message, from).ok_or("its message is of no chat")?;
+        let chat = self.key(message, from).ok_or("the callback query's message has no chat")?;
         let data = callback.get("data").and_then(Value::as_str).unwrap_or_default();
         let title = title(message, data).unwrap_or(data);
         let mut taken = Message::text(id, chat, data);
@@ -163,7 +163,7 @@ impl Telegram {
                 let told = json!({ "callback_query_id": id });
                 let told = telegram.call("answerCallbackQuery", Some(&told), ANSWER_MAX).await;
                 if let Err(fault) = told {
-                    tracing::debug!(provider = %telegram.id, %fault, "a press was not answered");
+                    tracing::debug!(provider = %telegram.id, %fault, "failed to answer a callback query");
                 }
             });
         }

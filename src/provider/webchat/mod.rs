@@ -1,8 +1,9 @@
-//! The chat page's channel: messages by `POST`, replies listed in the store and pushed to the page.
+//! The provider behind the built-in chat page. Messages arrive by `POST`, and replies are listed in
+//! the store and pushed to the page.
 //!
-//! The page keeps the number of the last reply it showed; whichever node it is connected to goes on
-//! from there (an outbox number means the same on every node), so it misses none and shows none
-//! twice. Serving the page and the stream is the public listener's; see `http`.
+//! The page remembers the number of the last reply that it showed. Reply numbers are the same on
+//! every node, so the page can resume on any node without missing or repeating a reply.
+//! [`http::webchat`](crate::http::webchat) serves the page and its stream.
 
 use std::sync::Arc;
 
@@ -20,18 +21,18 @@ use crate::content::Platform;
 use crate::store::Store;
 use crate::types::ChatKey;
 
-/// The provider's id, the `channel` of its chats.
+/// The provider's id, which is the `channel` in its chat keys.
 pub const CHANNEL: &str = "webchat";
 
-/// Replies listed a chat.
+/// The number of replies per chat that remain listed.
 pub const LISTED: u32 = 1000;
 
-/// The key of a chat's outbox.
+/// Returns the key of a chat's outbox.
 pub fn room(chat: &str) -> String {
     ChatKey::new(CHANNEL, chat).to_string()
 }
 
-/// See the module.
+/// The provider for the built-in chat page. See the [module documentation](self).
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Webchat;
 
@@ -77,7 +78,11 @@ impl Webhook for Webchat {
             ("GET", path) if path.starts_with(FILES) => {
                 files::file(&path[FILES.len()..], store).await
             }
-            _ => ErrorBody::new("not_found", "POST {id, chat, text} here").at(404),
+            _ => ErrorBody::new(
+                "not_found",
+                "route not found; POST {id, chat, text} to the webhook's root",
+            )
+            .at(404),
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::store::Store;
 
 /// Answers with a file.
 pub(crate) async fn file(name: &str, store: &dyn Store) -> WebhookResponse {
-    let gone = || ErrorBody::new("no_file", "there is no such file, or not any more").at(404);
+    let gone = || ErrorBody::new("no_file", "the file does not exist or has been deleted").at(404);
     let Ok(id) = name.parse() else { return gone() };
     let body = match store.file(id).await {
         Ok(Some(body)) => body,

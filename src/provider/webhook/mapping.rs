@@ -11,15 +11,18 @@ use serde_json::Value;
 use crate::provider::batch::{BadItem, Batch};
 use crate::types::{ChatKey, Message};
 
-/// A path does not say where to look.
+/// An error returned when a [`Mapping`] path is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("path {path:?}: {why} at byte {at}; write names and indexes, as in $.event.items[0].id")]
+#[error(
+    "invalid path {path:?}: {why} at byte {at}; use field names and indexes, as in \
+     $.event.items[0].id"
+)]
 pub struct PathError {
-    /// What was given.
+    /// The invalid path.
     pub path: String,
-    /// Where it goes wrong.
+    /// The byte offset of the error.
     pub at: usize,
-    /// What is wrong.
+    /// A description of the error.
     pub why: &'static str,
 }
 
@@ -55,7 +58,7 @@ impl Path {
         while !rest.is_empty() {
             if let Some(inner) = rest.strip_prefix('[') {
                 let Some((inside, after)) = inner.split_once(']') else {
-                    return Err(fault(rest, "a bracket is not closed"));
+                    return Err(fault(rest, "unclosed bracket"));
                 };
                 let quoted = ['\'', '"'].into_iter().find_map(|quote| {
                     inside.strip_prefix(quote).and_then(|inside| inside.strip_suffix(quote))
@@ -64,7 +67,7 @@ impl Path {
                     (Some(name), _) => Part::Name(name.to_owned()),
                     (None, Ok(index)) => Part::Index(index),
                     (None, Err(_)) => {
-                        return Err(fault(inner, "neither an index nor a quoted name"));
+                        return Err(fault(inner, "expected an index or a quoted name"));
                     }
                 });
                 rest = after;
@@ -73,11 +76,11 @@ impl Path {
             let named = match rest.strip_prefix('.') {
                 Some(named) => named,
                 None if parts.is_empty() && !path.starts_with('$') => rest,
-                None => return Err(fault(rest, "a name has to follow a dot")),
+                None => return Err(fault(rest, "expected a dot before the name")),
             };
             let end = named.find(['.', '[']).unwrap_or(named.len());
             if end == 0 {
-                return Err(fault(named, "a name is empty"));
+                return Err(fault(named, "empty name"));
             }
             parts.push(Part::Name(named[..end].to_owned()));
             rest = &named[end..];
@@ -102,7 +105,10 @@ impl Path {
     }
 }
 
-/// See the module.
+/// Describes how to extract messages from JSON in a custom format.
+///
+/// Each path consists of field names and array indexes, as in `$.event.items[0].id`. Methods that
+/// take a path return [`PathError`] if it is invalid.
 ///
 /// ```
 /// use botmesh::provider::webhook::Mapping;
@@ -127,7 +133,7 @@ pub struct Mapping {
 }
 
 impl Mapping {
-    /// Where an item's id, chat and text stand.
+    /// Creates a mapping from the paths of an item's message id, chat id and text.
     pub fn new(id: &str, chat: &str, text: &str) -> Result<Self, PathError> {
         let (id, chat, text) = (Path::parse(id)?, Path::parse(chat)?, Path::parse(text)?);
         Ok(Self {
@@ -143,33 +149,36 @@ impl Mapping {
         })
     }
 
-    /// Where it stands who speaks, in groups; an item without is of a chat between two.
+    /// Sets the path of the sender in a group chat. An item without this field belongs to a private
+    /// chat.
     pub fn participant(mut self, path: &str) -> Result<Self, PathError> {
         self.participant = Some(Path::parse(path)?);
         Ok(self)
     }
 
-    /// Where the list of items stands, from the request.
+    /// Sets the path, from the root of the request body, of an array that contains the items.
     pub fn each(mut self, path: &str) -> Result<Self, PathError> {
         self.each = Some(Path::parse(path)?);
         Ok(self)
     }
 
-    /// Only items with this value there are messages; others are counted and left.
+    /// Treats an item as a message only if it has `value` at `path`. Other items are counted and
+    /// skipped.
     pub fn only(mut self, path: &str, value: impl Into<String>) -> Result<Self, PathError> {
         self.only = Some((Path::parse(path)?, value.into()));
         Ok(self)
     }
 
-    /// Items that hold something there are no messages: what a bot said itself, for instance
-    /// (`$.event.bot_id` at Slack).
+    /// Skips items that have a value at `path`. For example, `$.event.bot_id` skips Slack messages
+    /// sent by bots.
     pub fn without(mut self, path: &str) -> Result<Self, PathError> {
         self.without.push(Path::parse(path)?);
         Ok(self)
     }
 
-    /// The id stands in this header of the request instead (`X-GitHub-Delivery`, `webhook-id`); where there is
-    /// a list, with the number of the item behind it.
+    /// Reads the message id from a request header, such as `X-GitHub-Delivery` or `webhook-id`,
+    /// instead of the body. If the request contains an array of items, the item's index is
+    /// appended.
     pub fn id_in_header(mut self, name: &str) -> Self {
         self.id =
             Path { written: name.to_owned(), parts: vec![Part::Name(name.to_ascii_lowercase())] };
@@ -177,7 +186,7 @@ impl Mapping {
         self
     }
 
-    /// Ids count within their chat: two chats may each have a message 1.
+    /// Scopes message ids to their chat, so that two chats can each have a message with id 1.
     pub fn id_of_chat(mut self) -> Self {
         self.id_of_chat = true;
         self
@@ -196,7 +205,7 @@ impl Mapping {
             true => {
                 let named =
                     headers.iter().find(|(name, _)| name.eq_ignore_ascii_case(&self.id.written));
-                let why = || "the request has no such header".to_owned();
+                let why = || "missing header".to_owned();
                 let bad = || BadItem { at: self.id.to_string(), why: why() };
                 Some(named.ok_or_else(bad)?.1.clone())
             }
@@ -209,7 +218,7 @@ impl Mapping {
             };
         };
         let Some(Value::Array(items)) = each.find(body) else {
-            return Err(BadItem { at: each.to_string(), why: "there is no list".to_owned() });
+            return Err(BadItem { at: each.to_string(), why: "expected an array".to_owned() });
         };
         for (n, item) in items.iter().enumerate() {
             let given = given.as_ref().map(|id| format!("{id}/{n}"));
@@ -240,7 +249,7 @@ impl Mapping {
         let part = |path: &Path| {
             path.text(item).ok_or_else(|| BadItem {
                 at: format!("{at}{path}"),
-                why: "there is neither text nor a number".to_owned(),
+                why: "expected a string or a number".to_owned(),
             })
         };
         let id = || given.map_or_else(|| part(&self.id), Ok);

@@ -1,17 +1,18 @@
-//! The generic webhook: JSON in by `POST`, replies out by `POST` to a URL and listed (guarantee N5).
+//! A generic JSON webhook. Messages arrive by `POST`. Replies are listed for polling and can also
+//! be posted to a URL.
 //!
-//! | request, below `/webhooks/{id}` | answer |
+//! | request, under `/webhooks/{id}` | response |
 //! |---|---|
 //! | `POST` `{id, chat, participant?, text, choice?, media?, …}` | 200 `{accepted: true, duplicate}` after the commit |
-//! | `GET replies?chat=C[&participant=P]` | the last 1,000 replies of the chat, in the order sent |
-//! | `GET files/ID` | a file of a reply, as its `media.url` names it |
+//! | `GET replies?chat=C[&participant=P]` | the chat's last 1,000 replies, in the order sent |
+//! | `GET files/ID` | a reply's attachment, as referenced by its `media.url` |
 //!
-//! Programs that sign what they post, or show a token, are held to it ([`WebhookProvider::signed_as`],
-//! [`WebhookProvider::token`]); those that post JSON of their own are understood by a [`Mapping`]. Replies go
-//! to [`WebhookProvider::reply_url`], signed where [`WebhookProvider::sign_replies`] says with what.
+//! Authenticate requests with [`WebhookProvider::signed_as`] or [`WebhookProvider::token`], and
+//! accept other JSON formats with a [`Mapping`]. To have replies posted to you, set
+//! [`WebhookProvider::reply_url`] and optionally [`WebhookProvider::sign_replies`].
 //!
-//! Without `participant` the list holds the whole chat, all participants; with it, only the replies
-//! to that one.
+//! The reply list covers the whole chat, unless `participant` restricts it to the replies to one
+//! participant.
 
 pub(crate) mod files;
 pub(crate) mod mapping;
@@ -46,20 +47,23 @@ pub use signing::Signing;
 pub use sources::FilesFromError;
 use sources::Sources;
 
-/// Replies listed a chat.
+/// The number of replies per chat that remain listed.
 pub const LISTED: u32 = 1000;
 
-/// Where replies are posted to is not a URL this can post to.
+/// An error returned when a reply URL is invalid or unsupported.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("reply URL {url:?}: {why}; write http://host:port/path, or https://")]
+#[error(
+    "invalid reply URL {url:?}: {why}; use an http:// or https:// URL, such as \
+     http://host:port/path"
+)]
 pub struct ReplyUrlError {
-    /// What was given.
+    /// The invalid URL.
     pub url: String,
-    /// What is wrong.
+    /// The reason why it is invalid.
     pub why: String,
 }
 
-/// See the module.
+/// A provider that exchanges JSON over HTTP. See the [module documentation](self) for its routes.
 #[derive(Debug, Clone)]
 pub struct WebhookProvider {
     id: String,
@@ -74,7 +78,7 @@ pub struct WebhookProvider {
 }
 
 impl WebhookProvider {
-    /// The webhook of that id; replies are listed.
+    /// Creates a webhook at `/webhooks/{id}` that lists its replies.
     pub fn new(id: impl Into<String>) -> Self {
         Self {
             id: id.into(),
@@ -89,15 +93,16 @@ impl WebhookProvider {
         }
     }
 
-    /// Takes only what is signed: HMAC-SHA256 of the raw body, in hexadecimal digits, in this
-    /// header, `sha256=` before it or not. Without a signature, or with another: 401.
+    /// Requires `header` to contain the hexadecimal HMAC-SHA256 of the raw body, with or without a
+    /// `sha256=` prefix. Requests with a missing or invalid signature receive 401.
     #[must_use]
     pub fn signed(self, secret: Secret, header: &str) -> Self {
         self.signed_as(Signing::Hex(header.to_owned()), secret)
     }
 
-    /// Takes only what is signed in this way: as Slack, Stripe, Shopify and others do. Without a signature,
-    /// with another, or with one that is older than five minutes where it has a time: 401.
+    /// Requires requests to be signed with the given scheme, such as Slack's, Stripe's or
+    /// Shopify's. Requests receive 401 if the signature is missing or invalid, or has a timestamp
+    /// more than five minutes old.
     #[must_use]
     pub fn signed_as(mut self, signing: Signing, secret: Secret) -> Self {
         let secret = signing.key(secret);
@@ -105,16 +110,16 @@ impl WebhookProvider {
         self
     }
 
-    /// Takes only what shows this token: `Authorization: Bearer TOKEN`, else 401. The list of replies
-    /// asks for it as well; where messages are signed, it is all that asks for it.
+    /// Requires `Authorization: Bearer TOKEN` for posting messages and listing replies. Other
+    /// requests receive 401. If messages are signed, only the reply list requires the token.
     #[must_use]
     pub fn token(mut self, token: Secret) -> Self {
         self.token = Some(token);
         self
     }
 
-    /// Believes certificates of this authority (DER), too, where replies are posted to: one of a company's
-    /// own. Say it after [`WebhookProvider::reply_url`].
+    /// Trusts an additional CA certificate (DER) when posting replies, such as a company's private
+    /// CA. Call this method after [`WebhookProvider::reply_url`].
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn root_certificate(mut self, der: Vec<u8>) -> Self {
@@ -125,24 +130,31 @@ impl WebhookProvider {
         self
     }
 
-    /// Signs the replies that are posted, by [Standard Webhooks](https://www.standardwebhooks.com): so the
-    /// other side knows who posts.
+    /// Signs posted replies according to [Standard Webhooks](https://www.standardwebhooks.com), so
+    /// that the receiver can verify their origin.
     #[must_use]
     pub fn sign_replies(mut self, secret: Secret) -> Self {
         self.reply_secret = Some(signing::standard_key(secret));
         self
     }
 
-    /// Understands JSON of another shape. The answer counts: `{accepted: true, taken, duplicates}`.
+    /// Accepts JSON in a custom format. The response then contains counts: `{accepted: true, taken,
+    /// duplicates}`.
     #[must_use]
     pub fn mapping(mut self, mapping: Mapping) -> Self {
         self.mapping = Some(mapping);
         self
     }
 
-    /// Loads files that came by address (`media.url`) from below this one, `https://files.example.org/`: nothing
-    /// is loaded otherwise, since whoever posts a message chooses the address. It has to lead to a public machine.
-    /// Redirects are not followed. Needs the feature `tls`.
+    /// Allows attachments (`media.url`) to be downloaded from under this URL, such as
+    /// `https://files.example.org/`. Requires the `tls` feature.
+    ///
+    /// By default nothing is downloaded, because the sender of a message chooses the URL. The host
+    /// must resolve to a public address, and redirects are not followed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `url` is not an HTTP or HTTPS URL that consists of only a host and a path.
     pub fn files_from(mut self, url: &str) -> Result<Self, FilesFromError> {
         self.files.allow(url, false)?;
         Ok(self)
@@ -160,9 +172,17 @@ impl WebhookProvider {
         self.files_from_private(url)
     }
 
-    /// Replies are posted to this URL too, in order per chat, again until the answer is 2xx, which may
-    /// take a minute. `https://` needs the feature `tls`. Of redirects only 307 and 308 of a plain URL are
-    /// followed, which keep method and body; another is told as an error, and the reply waits.
+    /// Posts replies to this URL in addition to listing them. An `https://` URL requires the `tls`
+    /// feature.
+    ///
+    /// Replies are posted in order for each chat and retried until the response is 2xx. Each
+    /// request may take up to a minute. Only 307 and 308 redirects from an `http://` URL are
+    /// followed, because they preserve the method and body. Any other redirect is reported as an
+    /// error, and the reply stays queued.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the URL is invalid or its scheme is not supported.
     pub fn reply_url(mut self, url: &str) -> Result<Self, ReplyUrlError> {
         let made = ReplyTo::new(url);
         self.reply = Some(made.map_err(|why| ReplyUrlError { url: url.to_owned(), why })?);
@@ -226,7 +246,8 @@ impl Webhook for WebhookProvider {
         store: &dyn Store,
     ) -> WebhookResponse {
         if !self.admits(&request) {
-            return ErrorBody::new("bad_signature", "signature or token is another").at(401);
+            return ErrorBody::new("bad_signature", "missing or invalid signature or token")
+                .at(401);
         }
         if let Some(answer) = self.challenged(&request) {
             return answer;
@@ -248,11 +269,19 @@ impl Webhook for WebhookProvider {
             }
             (_, "" | "replies") => {
                 let allow = if request.path.trim_matches('/').is_empty() { "POST" } else { "GET" };
-                let mut response = ErrorBody::new("method_not_allowed", "see Allow").at(405);
+                let mut response = ErrorBody::new(
+                    "method_not_allowed",
+                    "method not allowed; the Allow header lists the supported methods",
+                )
+                .at(405);
                 response.headers.push(("allow".to_owned(), allow.to_owned()));
                 response
             }
-            _ => ErrorBody::new("not_found", "POST here, or GET replies?chat=C").at(404),
+            _ => ErrorBody::new(
+                "not_found",
+                "route not found; POST messages to the webhook's root, or GET replies?chat=C",
+            )
+            .at(404),
         }
     }
 }
@@ -326,7 +355,8 @@ impl WebhookProvider {
             }
         }
         let Some(chat) = chat else {
-            return ErrorBody::new("chat_missing", "say which: replies?chat=C").at(400);
+            return ErrorBody::new("chat_missing", "missing `chat` parameter; use replies?chat=C")
+                .at(400);
         };
         if let Err(error) = ChatKey::new(&self.id, &chat).check() {
             return ErrorBody::new("bad_chat", error.to_string()).at(400);

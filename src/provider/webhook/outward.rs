@@ -45,7 +45,7 @@ impl ReplyTo {
             #[cfg(feature = "tls")]
             "https" => By::Encrypted(Arc::new(ApiClient::new())),
             #[cfg(not(feature = "tls"))]
-            "https" => return Err("this program was built without the feature `tls`".to_owned()),
+            "https" => return Err("this program was built without the `tls` feature".to_owned()),
             other => return Err(format!("the scheme {other:?} is not supported")),
         };
         Ok(Self { url, by })
@@ -117,7 +117,7 @@ fn taken(status: u16, wait: Option<Duration>) -> Result<(), SendError> {
     match (status, wait) {
         (200..300, _) => Ok(()),
         (_, Some(wait)) => Err(SendError::RateLimited { retry_after: wait.min(RETRY_MAX) }),
-        _ => Err(SendError::Transport { why: format!("the reply URL answered {status}") }),
+        _ => Err(SendError::Transport { why: format!("the reply URL responded with {status}") }),
     }
 }
 
@@ -149,7 +149,8 @@ async fn encrypted(
     match answer.status {
         300..400 => Err(SendError::Misconfigured {
             why: format!(
-                "the reply URL {} answers {} and points to {}; set the reply URL to where it takes replies",
+                "the reply URL {} responded with {} and redirects to {}; set the reply URL to the \
+                 final address",
                 shown(&url),
                 answer.status,
                 answer.points_to()
@@ -187,18 +188,18 @@ fn redirected(response: &Response) -> SendError {
     let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
     let why = match location.and_then(|to| response.url().join(to).ok()) {
         Some(to) if to.scheme() == "http" => format!(
-            "the reply URL {from} answers {status} and points to {to}, and the reply would be lost on \
-             the way; set the reply URL to {to}, or let {from} take it",
+            "the reply URL {from} responded with {status} and redirects to {to}, which would drop \
+             the reply; set the reply URL to {to}, or accept replies at {from}",
             to = shown(&to)
         ),
         Some(to) => format!(
-            "the reply URL {from} answers {status} and points to {}, and only http:// can be posted to; \
-             set a reply URL that takes it itself",
+            "the reply URL {from} responded with {status} and redirects to {}, but only redirects \
+             to http:// are followed; set the reply URL to the final address",
             shown(&to)
         ),
         None => format!(
-            "the reply URL {from} answers {status} and does not say where to; set a reply URL that takes \
-             it itself"
+            "the reply URL {from} responded with {status} but no valid Location; set the reply \
+             URL to the final address"
         ),
     };
     SendError::Misconfigured { why }

@@ -11,17 +11,17 @@ use crate::provider::link::Link;
 use crate::provider::{DeliverError, WebhookRequest, WebhookResponse};
 use crate::types::{ChatKey, Message};
 
-/// A message as it is posted.
+/// The JSON body of a message posted to a webhook.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Posted {
-    /// The caller's id; the same id is handled once.
+    /// The message id chosen by the sender. Messages are deduplicated by id.
     pub id: String,
-    /// The chat.
+    /// The chat id.
     pub chat: String,
-    /// In a group, who speaks.
+    /// In a group chat, the participant who sent the message.
     #[serde(default)]
     pub participant: Option<String>,
-    /// The text.
+    /// The message text.
     pub text: String,
 }
 
@@ -74,25 +74,26 @@ pub(crate) struct Taken {
     pub(crate) duplicates: usize,
 }
 
-/// The body of an error (the shape of guarantee K6).
+/// The JSON body of a webhook's error response, in the same format as the coordination API's
+/// errors.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ErrorBody {
-    /// A name for programs.
+    /// A stable, machine-readable error code.
     pub error: String,
-    /// A sentence for people.
+    /// A human-readable description.
     pub message: String,
-    /// When to ask again.
+    /// How long to wait before retrying, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
 }
 
 impl ErrorBody {
-    /// An error of that name.
+    /// Creates an error body from a code and a message.
     pub fn new(error: impl Into<String>, message: impl Into<String>) -> Self {
         Self { error: error.into(), message: message.into(), retry_after_ms: None }
     }
 
-    /// As a response of that status.
+    /// Returns a response with this body and the given status code.
     pub fn at(&self, status: u16) -> WebhookResponse {
         json(status, self)
     }
@@ -116,8 +117,10 @@ pub(crate) fn unavailable(why: String, retry_after: Duration) -> WebhookResponse
     response
 }
 
-/// Takes one posted message of a channel: 200 after the commit, 400 with the JSON path where it does
-/// not decode, 413 where it is too large, 503 where the group cannot commit.
+/// Parses a posted message and delivers it to the bot.
+///
+/// Responds with 200 after the commit, 400 with the JSON path if the body is invalid, 413 if it is
+/// too large, or 503 if the cluster cannot commit.
 pub async fn take_post(channel: &str, body: &[u8], link: &Link) -> WebhookResponse {
     let mut posted: FullPost = match decode(body) {
         Ok(posted) => posted,
@@ -152,8 +155,10 @@ pub(crate) fn other_kind(request: &WebhookRequest) -> Option<WebhookResponse> {
     let form = header("content-type")
         .filter(|kind| kind.contains("form") && !matches!(first, Some(b'{' | b'[')));
     let why = match (packed, form) {
-        (Some(encoding), _) => format!("the body is packed with {encoding}; post it as it is"),
-        (None, Some(kind)) => format!("the body is {kind}; post JSON"),
+        (Some(encoding), _) => {
+            format!("unsupported content encoding {encoding}; send the body uncompressed")
+        }
+        (None, Some(kind)) => format!("unsupported content type {kind}; send JSON"),
         (None, None) => return None,
     };
     Some(ErrorBody::new("unsupported_media_type", why).at(415))
@@ -178,9 +183,9 @@ fn decode_exactly<T: DeserializeOwned>(body: &[u8]) -> Result<T, WebhookResponse
 /// Says where the fault is and of what kind, and nothing of the content (guarantee M1).
 fn undecodable(path: &str, error: &serde_json::Error) -> WebhookResponse {
     let kind = match error.classify() {
-        serde_json::error::Category::Data => "has the wrong type or lacks a field",
-        serde_json::error::Category::Eof => "ends too early",
-        _ => "is not JSON",
+        serde_json::error::Category::Data => "has a missing or mistyped field",
+        serde_json::error::Category::Eof => "ends unexpectedly",
+        _ => "is not valid JSON",
     };
     let place = format!("line {}, column {}", error.line(), error.column());
     ErrorBody::new("undecodable", format!("the body {kind} at {path} ({place})")).at(400)
@@ -201,7 +206,7 @@ mod tests {
         let form = ("content-type", "application/x-www-form-urlencoded");
         for (headers, body, wanted) in [
             (&[("content-encoding", "gzip")][..], "..", "gzip"),
-            (&[form], "id=1&chat=a", "post JSON"),
+            (&[form], "id=1&chat=a", "send JSON"),
         ] {
             let answer = answer(headers, body).unwrap();
             let said = String::from_utf8(answer.body.to_vec()).unwrap();

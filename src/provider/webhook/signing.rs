@@ -14,23 +14,25 @@ use crate::provider::signature::{Secret, unhex};
 /// How far the time of a signature may be from this clock: what Slack, Stripe and Standard Webhooks advise.
 const SKEW_MAX: Duration = Duration::from_secs(300);
 
-/// How the other side signs what it posts.
+/// The scheme that a sender uses to sign webhook requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Signing {
-    /// HMAC-SHA256 of the body in hexadecimal digits, in this header, `sha256=` before it or not: GitHub
-    /// (`X-Hub-Signature-256`) and many others.
+    /// The named header contains the body's HMAC-SHA256 in hexadecimal, with or without a `sha256=`
+    /// prefix. Used by GitHub (`X-Hub-Signature-256`) and many others.
     Hex(String),
-    /// The same in base64: Shopify (`X-Shopify-Hmac-Sha256`), LINE (`X-Line-Signature`).
+    /// The named header contains the body's HMAC-SHA256 in base64. Used by Shopify
+    /// (`X-Shopify-Hmac-Sha256`) and LINE (`X-Line-Signature`).
     Base64(String),
-    /// No signature, but the secret itself in this header: GitLab (`X-Gitlab-Token`).
+    /// The named header contains the secret itself, as with GitLab (`X-Gitlab-Token`). See
+    /// [`Signing::token`].
     Shown(String),
-    /// As Slack does. Its question whether the address is yours is answered, too.
+    /// Slack's request signing. The webhook also responds to Slack's URL verification challenge.
     Slack,
-    /// As Stripe does.
+    /// Stripe's webhook signing.
     Stripe,
-    /// By [Standard Webhooks](https://www.standardwebhooks.com); a secret that begins with `whsec_` is given
-    /// as it was shown.
+    /// The [Standard Webhooks](https://www.standardwebhooks.com) scheme. Pass a secret that starts
+    /// with `whsec_` unchanged.
     StandardWebhooks,
 }
 

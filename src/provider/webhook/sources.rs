@@ -13,13 +13,15 @@ use crate::provider::FileError;
 use crate::provider::api_client::ApiClient;
 use crate::provider::reach::is_public;
 
-/// An address that no file can be loaded from.
+/// An error returned when a URL cannot be used as a source of attachments.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("files from {url:?}: {why}; write https://host/path, or http://")]
+#[error(
+    "invalid file source {url:?}: {why}; use an http:// or https:// URL, such as https://host/path"
+)]
 pub struct FilesFromError {
-    /// What was given.
+    /// The invalid URL.
     pub url: String,
-    /// What is wrong.
+    /// The reason why it is invalid.
     pub why: String,
 }
 
@@ -57,7 +59,7 @@ impl Sources {
             return Err(bad("the scheme is not supported"));
         }
         if !below.username().is_empty() || below.query().is_some() || below.fragment().is_some() {
-            return Err(bad("it has more than a host and a path"));
+            return Err(bad("only a host and a path are allowed"));
         }
         if !below.path().ends_with('/') {
             below.set_path(&format!("{}/", below.path()));
@@ -74,20 +76,22 @@ impl Sources {
         bytes_max: u64,
     ) -> Result<Bytes, FileError> {
         let Ok(url) = Url::parse(url) else {
-            return Err(FileError::Gone { why: "its sender gave no address of it".to_owned() });
+            return Err(FileError::Gone {
+                why: "the sender did not provide a valid URL".to_owned(),
+            });
         };
         let shown = format!("{}://{}", url.scheme(), url.host_str().unwrap_or_default());
         let barred =
             |why: &str| FileError::NotAllowed { address: shown.clone(), why: why.to_owned() };
         let Some(source) = self.0.iter().find(|source| source.holds(&url)) else {
-            return Err(barred(&format!("allow it by .files_from(..) of {provider}")));
+            return Err(barred(&format!("allow it with .files_from(..) on provider {provider}")));
         };
         let literal = url.host_str().map(|host| host.trim_matches(['[', ']']).parse::<IpAddr>());
         if let Some(Ok(address)) = literal
             && !source.inside
             && !is_public(address)
         {
-            return Err(barred("it is no public address; allow it by .files_from_private(..)"));
+            return Err(barred("the address is not public; allow it with .files_from_private(..)"));
         }
         fetch(source.inside, &url, bytes_max).await
     }
@@ -102,6 +106,6 @@ async fn fetch(inside: bool, url: &Url, bytes_max: u64) -> Result<Bytes, FileErr
 
 #[cfg(not(feature = "tls"))]
 async fn fetch(_inside: bool, _url: &Url, _bytes_max: u64) -> Result<Bytes, FileError> {
-    let why = "this program was built without the feature `tls`";
+    let why = "this program was built without the `tls` feature";
     Err(FileError::Unsupported { provider: "the webhook".to_owned(), why })
 }

@@ -62,7 +62,7 @@ impl DeviceStore for Storage {
             });
             if other {
                 // Linking anew begins with deleting this one, on purpose.
-                let why = "a linked device is not replaced by another".to_owned();
+                let why = "cannot replace the stored linked device with a different one".to_owned();
                 return Err(StoreError::Validation(why));
             }
             Ok(vec![(DEVICE.to_owned(), Some(row))])

@@ -118,7 +118,7 @@ pub(crate) async fn run(whatsapp: &WhatsAppWeb, link: Link) -> Result<Closed, Pr
         closed = connection.listen(whatsapp, &link) => return Ok(closed),
     }
     if let Err(error) = connection.storage.flush().await {
-        tracing::debug!(provider = %whatsapp.id, %error, "rows were not stored at the end");
+        tracing::debug!(provider = %whatsapp.id, %error, "failed to store session data at shutdown");
     }
     // Handlers that still run may have something to say, and its successor's login ends this.
     let (whatsapp, link) = (whatsapp.clone(), link.clone());
@@ -136,8 +136,8 @@ async fn may_connect(whatsapp: &WhatsAppWeb, storage: &Storage) -> Result<bool, 
     let Unlinked { why } = row.read().map_err(|error| whatsapp.fault(error))?;
     let done = match whatsapp.after_unlinked {
         AfterUnlinked::StayDown => {
-            let way_out = "start it with AfterUnlinked::LinkAnew, and scan the code";
-            tracing::error!(provider = %whatsapp.id, %why, way_out, "unlinked; it stays down");
+            let way_out = "restart with AfterUnlinked::LinkAnew and scan the QR code";
+            tracing::error!(provider = %whatsapp.id, %why, way_out, "the device was unlinked; staying disconnected");
             return Ok(false);
         }
         AfterUnlinked::TryAgain => storage.write(vec![(UNLINKED.to_owned(), None)]).await,
@@ -240,7 +240,7 @@ impl Connection {
             Err(error) => Err(error),
         };
         if let Err(error) = noted {
-            tracing::debug!(provider = %whatsapp.id, %error, "that it is unlinked is not stored");
+            tracing::debug!(provider = %whatsapp.id, %error, "failed to record that the device was unlinked");
         }
     }
 }
@@ -289,17 +289,17 @@ impl EventHandler for Ear {
             }
             Event::LoggedOut(out) => self.tell(News::Unlinked(format!("{:?}", out.reason))),
             Event::TemporaryBan(_) => {
-                let why = "WhatsApp has banned the account for some time";
+                let why = "WhatsApp has temporarily banned the account";
                 self.tell(News::Over(Closed::Refused(why)));
             }
             Event::ClientOutdated(_) => {
-                let why = "WhatsApp no longer takes this version of the client; update it";
+                let why = "WhatsApp no longer supports this client version; update it";
                 self.tell(News::Over(Closed::Refused(why)));
             }
             Event::ConnectFailure(failure) if !failure.reason.should_reconnect() => {
                 let (id, reason) = (&self.whatsapp.id, &failure.reason);
-                tracing::warn!(provider = %id, ?reason, "WhatsApp refuses the login");
-                self.tell(News::Over(Closed::Refused("WhatsApp refuses the login; see the log")));
+                tracing::warn!(provider = %id, ?reason, "WhatsApp rejected the login");
+                self.tell(News::Over(Closed::Refused("WhatsApp rejected the login; see the log")));
             }
             Event::PairingQrCode(qr) => {
                 self.pairing(Pairing::Qr { code: qr.code.clone(), valid: qr.timeout });
@@ -316,7 +316,7 @@ impl EventHandler for Ear {
             }
             Event::UndecryptableMessage(message) => {
                 let at = format!("message {:?}", message.info.id);
-                let bad = BadItem { at, why: "it could not be decrypted".to_owned() };
+                let bad = BadItem { at, why: "failed to decrypt the message".to_owned() };
                 self.link.notice(&self.whatsapp.id, Notice::Bad(bad));
             }
             _ => {}

@@ -55,7 +55,7 @@ impl InboundDurabilityHook for Intake {
             loop {
                 match batch.clone().take_in(&self.id, &self.link).await {
                     Err(DeliverError::Unavailable { why, retry_after }) => {
-                        tracing::debug!(provider = %self.id, %why, "messages wait");
+                        tracing::debug!(provider = %self.id, %why, "failed to deliver messages to the bot; retrying");
                         tokio::time::sleep(retry_after.max(AGAIN)).await;
                     }
                     taken => return taken,
@@ -64,7 +64,7 @@ impl InboundDurabilityHook for Intake {
         };
         tokio::select! {
             biased;
-            over = self.storage.over() => anyhow::bail!("not taken: {over:?}"),
+            over = self.storage.over() => anyhow::bail!("the messages were not accepted: {over:?}"),
             taken = taking => {
                 if let Err(DeliverError::Deposed) = &taken {
                     self.storage.end(Over::Deposed);
@@ -88,7 +88,7 @@ impl Intake {
         while let Some(message) = messages.recv().await {
             let at = format!("message {:?}", message.info.id);
             if let Err(error) = self.on_messages(client.clone(), &[message]).await {
-                let why = format!("it came by way of the phone, and was not taken: {error}");
+                let why = format!("failed to deliver a message relayed by the phone: {error}");
                 self.link.notice(&self.id, Notice::Bad(BadItem { at, why }));
             }
         }
@@ -196,7 +196,7 @@ fn said(
     let id = id(info);
     if id.len() > KEY_BYTES_MAX {
         let at = format!("message {:?}", info.id.chars().take(64).collect::<String>());
-        return Err(BadItem { at, why: "its id is too long".to_owned() });
+        return Err(BadItem { at, why: "the message id is too long".to_owned() });
     }
     let mut taken = Message::text(id, chat, text);
     taken.kind = kind.to_owned();

@@ -1,63 +1,76 @@
-//! WhatsApp, as a linked device: the account of a phone, without the business API.
+//! A provider that connects to a regular WhatsApp account as a linked device, without the business
+//! API.
 //!
 //! ```no_run
 //! use botmesh::provider::whatsapp_web::WhatsAppWeb;
 //! let whatsapp = WhatsAppWeb::new("wa"); // one replica is connected, the others stand by
 //! ```
 //!
-//! **Terms of service.** WhatsApp allows automated use by its business API alone (see
-//! [`meta`](crate::provider)). It may ban an account that a bot speaks from, and does. Use one that
-//! you can lose, write to nobody who did not write first, and use this for what you would do by hand.
+//! **Terms of service.** WhatsApp permits automation only through its business API (see
+//! [`meta`](crate::provider)), and does ban accounts that run bots. Use an account that you can
+//! afford to lose, never message anyone first, and automate only what you would do by hand.
 //!
-//! **Licence.** The client (`whatsapp-rust`) is published under MIT. Some thirty files of its
-//! `wacore-libsignal` still say `AGPL-3.0-only`, by Signal: they are ported from Signal's library. Settle
-//! what that means for you before you give away, or serve others with, a program built with this feature.
+//! **License.** The client, `whatsapp-rust`, is published under the MIT license. However, about
+//! thirty files in its `wacore-libsignal` crate were ported from Signal's library and are still
+//! marked `AGPL-3.0-only`. Check what that means for you before you distribute a program built with
+//! this feature or offer it as a service.
 //!
-//! **Rust.** This feature alone needs Rust 1.94, as the client does.
+//! **Rust version.** This feature requires Rust 1.94, as the client does.
 //!
-//! Problem: a linked device *is* its keys. They change with every message, in small steps that must
-//! not be lost or taken twice: a step lost makes messages unreadable, a counter used twice breaks
-//! their encryption, and keys lost need a person with the phone. WhatsApp lets one connection in for a
-//! device and evicts the older; a replica that does not know it was replaced writes old keys over new
-//! ones.
+//! # Keys and failover
 //!
-//! Idea: the keys are rows of the replicated store ([`Storage`]), written in the name of the lead. The
-//! replica that leads `provider:<id>` reads them once and has them in memory, since nobody else may
-//! write them; the group refuses what a deposed one still writes (guarantees D5, D6). So a standby that is
-//! elected logs in as the same device, goes on with the same ratchets, and asks nobody to scan a code.
+//! A linked device's keys change with every message. A lost update makes messages unreadable, a
+//! reused counter weakens their encryption, and lost keys require relinking with the phone.
+//! WhatsApp allows one connection per device and evicts the older one, so a replica that has not
+//! noticed its replacement could overwrite new keys with old ones.
 //!
-//! A message is acknowledged to WhatsApp after the commit that journals it (guarantee G1): until then it stays
-//! in the server's queue and comes again on the next connection, whichever replica makes that. Its id
-//! is the sender's and the chat's with it, as ids are told apart within those only. What it costs: the
-//! commit of the journal and one for the ratchet; most of what the client stores besides goes along.
-//! A reply is sent under an id made of its own and counts as sent when the server has answered.
+//! The provider therefore keeps the keys in the replicated store ([`Storage`]), fenced by the
+//! leader lease `provider:<id>`. The lease holder reads the keys once and caches them, and the
+//! cluster rejects writes from former holders. After failover, the new replica logs in as the same
+//! device and continues the same ratchets, without a new QR code.
 //!
-//! | what happens | what this does |
+//! A message is acknowledged to WhatsApp only after it is committed. Until then it stays in the
+//! server's queue and is redelivered on the next connection from any replica. Its id includes the
+//! sender and the chat, because WhatsApp's ids are unique only within those. Each message costs two
+//! commits: one for the message and one for the ratchet, which also carries most other client data.
+//! A reply is sent with an id derived from its outbox id, and counts as sent when the server
+//! acknowledges it.
+//!
+//! | event | behavior |
 //! |---|---|
-//! | connection lost | connects again, ever more seldom; steps down after `provider_down` |
-//! | replaced by another login | steps down, and comes back ever more seldom |
-//! | unlinked on the phone | remembers it, deletes nothing, stays down: [`AfterUnlinked`] |
-//! | account locked or banned, client too old | steps down and says so |
+//! | connection lost | reconnects with backoff; gives up the lease after `provider_down` |
+//! | replaced by another login | gives up the lease and retries with backoff |
+//! | unlinked on the phone | records it, keeps the keys and stays disconnected; see [`AfterUnlinked`] |
+//! | account locked or banned, or client outdated | gives up the lease and reports the reason |
 //!
-//! A turn is made by what others say or send, in private or in a group, where each participant has their
-//! own chat key. Chats and participants are named by phone number where that is known
-//! (`15550001@s.whatsapp.net`), else by the anonymous id (`…@lid`); a chat moves when its number becomes known
-//! or changes (guarantee B2). Edits, reactions, votes, status posts and what the account itself says make none.
+//! # Handled messages
+//!
+//! Messages from other users start a turn, in private chats and in groups. In a group, each
+//! participant has a separate chat key. Chats and participants are identified by phone number if it
+//! is known (`15550001@s.whatsapp.net`), and otherwise by anonymous id (`…@lid`). A chat moves to a
+//! new key when its number becomes known or changes. Edits, reactions, poll votes, status posts and
+//! the account's own messages start no turn.
 //!
 //! # Linking
-//! With no session stored, the elected replica shows a QR code on its terminal, and [`Pairing`] steps
-//! to [`WhatsAppWeb::on_pairing`]; [`WhatsAppWeb::link_number`] has it show a code to type in instead.
-//! It is not connected meanwhile, so after `provider_down` (a minute) another replica shows one: link with one
-//! replica at work, or set that longer. Once linked, no replica asks again.
+//!
+//! If no session is stored, the elected replica prints a QR code on its terminal, or reports each
+//! [`Pairing`] step to [`WhatsAppWeb::on_pairing`]. Use [`WhatsAppWeb::link_number`] to get a code
+//! that you can type instead.
+//!
+//! The replica counts as disconnected while it waits, so another replica takes over and shows a new
+//! code after `provider_down` (one minute). Run a single replica while linking, or increase that
+//! timeout. You only need to link once for all replicas.
 //!
 //! # Limits
-//! * A reply whose answer from WhatsApp got lost is sent again under the same id, encrypted anew. Clients
-//!   show messages of one id once; that is theirs to keep.
-//! * A crash between sending and storing that it was sent skips message counters, which the protocol allows.
-//! * Rows are in the memory of every node: a few hundred bytes a contact and device, up to some
-//!   thousands where there is a session, and 812 one-time keys.
-//! * Whoever can read the store's disk has the keys. The log of `whatsapp_rust` and `wacore` is to stay above
-//!   `debug` where addresses must not be in it.
+//!
+//! - If WhatsApp's acknowledgement of a reply is lost, the reply is encrypted again and resent with
+//!   the same id. Deduplication then depends on the recipient's client.
+//! - A crash between sending a reply and recording it skips message counters, which the protocol
+//!   allows.
+//! - Every node holds the session data in memory: a few hundred bytes per contact and device, up to
+//!   a few kilobytes with an encryption session, plus 812 one-time keys.
+//! - Anyone who can read the store's disk can read the keys. To keep addresses out of the logs,
+//!   disable `debug` logging for `whatsapp_rust` and `wacore`.
 
 pub(crate) mod account;
 pub(crate) mod connection;
@@ -94,19 +107,21 @@ pub use storage::Storage;
 /// The longest text that WhatsApp's own clients send.
 const TEXT_MAX: usize = 65_536;
 
-/// What is done at a start once the phone has unlinked this device.
+/// What the provider does at startup after the phone has unlinked this device.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AfterUnlinked {
-    /// Nothing: it stays down and says why (default). A server's mistake costs no keys so.
+    /// Stays disconnected and reports the reason. This is the default, so that a server error
+    /// cannot destroy the keys.
     #[default]
     StayDown,
-    /// The stored session is tried once more.
+    /// Tries the stored session again.
     TryAgain,
-    /// The stored session is deleted, and the bot linked anew.
+    /// Deletes the stored session and starts linking again.
     LinkAnew,
 }
 
-/// See the module. Cheap to clone; clones are the same provider.
+/// A WhatsApp linked-device provider. See the [module documentation](self) for details. Clones are
+/// handles to the same provider.
 #[derive(Clone)]
 pub struct WhatsAppWeb {
     id: String,
@@ -128,7 +143,8 @@ impl fmt::Debug for WhatsAppWeb {
 }
 
 impl WhatsAppWeb {
-    /// The device that is stored under that id; to be linked where there is none.
+    /// Creates a provider that uses the device stored under `id`, or links a new device if there is
+    /// none.
     pub fn new(id: impl Into<String>) -> Self {
         Self {
             id: id.into(),
@@ -144,58 +160,60 @@ impl WhatsAppWeb {
         }
     }
 
-    /// Where WhatsApp is: `wss://…`, or `ws://…` for a fake.
+    /// Sets the WebSocket URL of the WhatsApp server: `wss://…`, or `ws://…` for a mock.
     #[must_use]
     pub fn base_url(mut self, url: impl Into<String>) -> Self {
         self.url = url.into();
         self
     }
 
-    /// Where the files of users are loaded from, instead of WhatsApp's media host: a fake.
+    /// Sets the URL to download attachments from instead of WhatsApp's media host, for a mock.
     #[must_use]
     pub fn media_url(mut self, url: impl Into<String>) -> Self {
         self.media_url = url.into().trim_end_matches('/').to_owned();
         self
     }
 
-    /// Which version of WhatsApp's web client it claims to be; by default the one that WhatsApp serves, asked
-    /// for once a day.
+    /// Sets the WhatsApp Web version to report. Defaults to the version that WhatsApp currently
+    /// serves, checked once a day.
     #[must_use]
     pub fn version(mut self, version: (u32, u32, u32)) -> Self {
         self.version = Some(version);
         self
     }
 
-    /// How many one-time keys the server is given at once (default 812, as WhatsApp's own client).
+    /// Sets how many one-time keys are uploaded at once. Defaults to 812, as in WhatsApp's own
+    /// client.
     #[must_use]
     pub fn one_time_keys(mut self, count: usize) -> Self {
         self.prekeys = Some(count);
         self
     }
 
-    /// Links by a code that is typed in on the phone of this number (digits, with the country's code)
-    /// besides the QR code.
+    /// Requests a linking code to type on the phone with this number, in addition to the QR code.
+    /// Give the number as digits, including the country code.
     #[must_use]
     pub fn link_number(mut self, number: impl Into<String>) -> Self {
         self.number = Some(number.into());
         self
     }
 
-    /// Tells this of the steps of linking, instead of the terminal.
+    /// Sets a callback that receives the linking steps, instead of printing them to the terminal.
     #[must_use]
     pub fn on_pairing(mut self, told: impl Fn(&Pairing) + Send + Sync + 'static) -> Self {
         self.on_pairing = Arc::new(told);
         self
     }
 
-    /// What to do once the phone has unlinked this device.
+    /// Sets what happens after the phone has unlinked this device. Defaults to
+    /// [`AfterUnlinked::StayDown`].
     #[must_use]
     pub fn after_unlinked(mut self, what: AfterUnlinked) -> Self {
         self.after_unlinked = what;
         self
     }
 
-    /// The key of a chat: with a number (digits), or with whatever an address names.
+    /// Returns the chat key for a phone number (digits only) or a full WhatsApp address.
     pub fn chat(&self, with: &str) -> ChatKey {
         match with.contains('@') {
             true => ChatKey::new(&self.id, with),

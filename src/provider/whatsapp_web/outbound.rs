@@ -86,7 +86,7 @@ impl Outbound {
     ) -> Result<SentId, SendError> {
         let to = delivery.chat.chat.parse::<Jid>().ok();
         let Some(to) = to.filter(|to| to.is_pn() || to.is_lid() || to.is_group()) else {
-            let why = format!("{} is no chat of WhatsApp's", delivery.chat);
+            let why = format!("{} is not a valid WhatsApp chat", delivery.chat);
             return Err(SendError::Refused { why });
         };
         let Some(client) = self.client.lock().clone() else {
@@ -109,7 +109,7 @@ impl Outbound {
         match tokio::time::timeout(PATIENCE, sending).await {
             Ok(sent) => sent,
             Err(_elapsed) => {
-                let why = format!("WhatsApp did not answer within {PATIENCE:?}");
+                let why = format!("WhatsApp did not respond within {PATIENCE:?}");
                 Err(SendError::OutcomeUnknown { why })
             }
         }
@@ -135,10 +135,12 @@ fn refused(code: &str) -> SendError {
     match code {
         "429" => SendError::RateLimited { retry_after: RATE_PAUSE },
         // An error of its own: it does not say how far it came.
-        "500" | "503" => SendError::OutcomeUnknown { why: format!("WhatsApp answered {code}") },
+        "500" | "503" => {
+            SendError::OutcomeUnknown { why: format!("WhatsApp responded with {code}") }
+        }
         // 463: it wants a token that only somebody who has written lately gives.
-        "463" => SendError::WindowClosed { why: format!("WhatsApp answered {code}") },
-        _ => SendError::Refused { why: format!("WhatsApp answered {code}") },
+        "463" => SendError::WindowClosed { why: format!("WhatsApp responded with {code}") },
+        _ => SendError::Refused { why: format!("WhatsApp responded with {code}") },
     }
 }
 

@@ -7,32 +7,35 @@ use std::time::Duration;
 use qrcode::QrCode;
 use qrcode::render::unicode::Dense1x2;
 
-/// A step of linking the bot to an account ([`WhatsAppWeb::on_pairing`](super::WhatsAppWeb::on_pairing)).
+/// A step in linking the bot to an account, as reported to
+/// [`WhatsAppWeb::on_pairing`](super::WhatsAppWeb::on_pairing).
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Pairing {
-    /// To be scanned by the account's phone: *Linked devices → Link a device*. Another follows.
+    /// A QR code to scan on the phone under *Linked devices → Link a device*. A new code follows
+    /// when it expires.
     Qr {
-        /// What the QR code says. Whoever knows it could pose as the phone: show it, log it nowhere.
+        /// The content of the QR code. Display it but never log it: anyone who knows it can
+        /// impersonate the phone.
         code: String,
-        /// For how long.
+        /// How long the code is valid.
         valid: Duration,
     },
-    /// To be typed in on the account's phone: *Link with phone number instead*.
+    /// A code to type on the phone under *Link with phone number instead*.
     Code {
-        /// The code.
+        /// The linking code.
         code: String,
-        /// For how long.
+        /// How long the code is valid.
         valid: Duration,
     },
-    /// It is linked, to this account.
+    /// Linking succeeded.
     Linked {
-        /// Its address.
+        /// The address of the linked account.
         account: String,
     },
-    /// It did not work; it is tried again, or another code follows.
+    /// Linking failed. The provider retries or issues a new code.
     Failed {
-        /// Why.
+        /// The cause of the failure.
         why: String,
     },
 }
@@ -55,7 +58,7 @@ impl fmt::Debug for Pairing {
 /// Who is told.
 pub(crate) type OnPairing = Arc<dyn Fn(&Pairing) + Send + Sync>;
 
-/// A QR code of half blocks, for a terminal of whatever colours.
+/// Renders `code` as a QR code of half-block characters, for terminals with any color scheme.
 pub fn qr(code: &str) -> Option<String> {
     let code = QrCode::new(code).ok()?;
     let (dark, light) = (Dense1x2::Light, Dense1x2::Dark);
@@ -68,14 +71,17 @@ pub(crate) fn on_terminal(step: &Pairing) {
         Pairing::Qr { code, valid } => {
             let drawn = qr(code).unwrap_or_else(|| code.clone());
             let valid = valid.as_secs();
-            eprintln!("Scan in WhatsApp > Linked devices, within {valid} s:\n\n{drawn}");
+            eprintln!("Scan this code in WhatsApp > Linked devices within {valid} s:\n\n{drawn}");
         }
         Pairing::Code { code, valid } => {
             let valid = valid.as_secs();
-            eprintln!("WhatsApp > Linked devices > Link with phone number: {code}  ({valid} s)");
+            eprintln!(
+                "Enter this code in WhatsApp > Linked devices > Link with phone number: {code} \
+                 (valid for {valid} s)"
+            );
         }
         Pairing::Linked { account } => eprintln!("Linked to {account}."),
-        Pairing::Failed { why } => eprintln!("Not linked: {why}"),
+        Pairing::Failed { why } => eprintln!("Linking failed: {why}"),
     }
 }
 

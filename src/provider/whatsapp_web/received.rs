@@ -82,8 +82,8 @@ pub(super) async fn load(
     }
     // The sender wrote the path: without the slash it could name another host.
     let named = file.id.rsplit_once('#').filter(|(path, _)| path.starts_with('/'));
-    let (path, key) = named.ok_or_else(|| gone("its message does not say where it is"))?;
-    let key = BASE64.decode(key).map_err(|_| gone("its message has no key for it"))?;
+    let (path, key) = named.ok_or_else(|| gone("the message contains no file location"))?;
+    let key = BASE64.decode(key).map_err(|_| gone("the message contains no valid media key"))?;
     let url = format!("{base}{path}");
     let encrypted = match client.load(&url, &[], bytes_max.saturating_add(OVERHEAD)).await {
         Err(FileError::TooLarge { .. }) => return Err(large()),
@@ -98,6 +98,7 @@ pub(super) async fn load(
     };
     let decrypt = move || DownloadUtils::verify_and_decrypt(&encrypted, &key, kind).ok();
     let bytes = crate::env::off_thread(decrypt).await.ok().flatten();
-    let bytes = bytes.ok_or_else(|| gone("it does not fit the key in its message"))?;
+    let bytes =
+        bytes.ok_or_else(|| gone("failed to decrypt the file with the message's media key"))?;
     if bytes.len() as u64 > bytes_max { Err(large()) } else { Ok(bytes.into()) }
 }

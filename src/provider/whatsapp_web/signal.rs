@@ -57,7 +57,8 @@ impl SignalStore for Storage {
     async fn load_identity(&self, address: &str) -> Result<Option<[u8; 32]>> {
         let Some(content) = self.content(IDENTITY, address) else { return Ok(None) };
         let key = content.as_ref().try_into();
-        key.map(Some).map_err(|_| StoreError::Validation("an identity has 32 bytes".to_owned()))
+        key.map(Some)
+            .map_err(|_| StoreError::Validation("an identity key must have 32 bytes".to_owned()))
     }
 
     async fn delete_identity(&self, address: &str) -> Result<()> {

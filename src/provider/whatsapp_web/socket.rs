@@ -46,7 +46,7 @@ struct Socket {
 async fn in_time<T>(doing: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     match tokio::time::timeout(PATIENCE, doing).await {
         Ok(done) => done,
-        Err(_elapsed) => Err(anyhow::anyhow!("WhatsApp did nothing within {PATIENCE:?}")),
+        Err(_elapsed) => Err(anyhow::anyhow!("WhatsApp did not respond within {PATIENCE:?}")),
     }
 }
 
@@ -55,7 +55,7 @@ async fn open(url: &str) -> anyhow::Result<Stream> {
     let encrypted = match uri.scheme_str() {
         Some("wss") => true,
         Some("ws") => false,
-        _ => anyhow::bail!("{url:?} is no address of a WebSocket"),
+        _ => anyhow::bail!("invalid WebSocket URL {url:?}: use wss:// or ws://"),
     };
     let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
     let port = uri.port_u16().unwrap_or(if encrypted { 443 } else { 80 });

@@ -54,10 +54,11 @@ const HEAD_BYTES_MAX: usize = 8 * 1024;
 /// What is escaped in a part of a name.
 const PART: &AsciiSet = &CONTROLS.add(b'/').add(b'%').add(b'#');
 
-/// The storage of WhatsApp's client over a link to a bot: all five of its traits. Cheap to clone.
+/// An implementation of the WhatsApp client's five storage traits, backed by a bot's store. Cheap
+/// to clone.
 ///
-/// [`WhatsAppWeb`](super::WhatsAppWeb) opens one at each start; it is public for whoever runs the
-/// client by themselves.
+/// [`WhatsAppWeb`](super::WhatsAppWeb) opens one each time it starts. Use it directly only if you
+/// run the client yourself.
 #[derive(Clone)]
 pub struct Storage {
     shared: Arc<Shared>,
@@ -178,11 +179,14 @@ impl Row {
     /// The row's full name and the row; `Err` says what it is not.
     fn decode(stored: &str, bytes: Vec<u8>) -> std::result::Result<(String, Self), String> {
         let bytes = Bytes::from(bytes);
-        let end = bytes.iter().position(|byte| *byte == b'\n').ok_or("it has no first line")?;
+        let end = bytes.iter().position(|byte| *byte == b'\n').ok_or("missing header line")?;
         let head = serde_json::from_slice::<Head>(&bytes[..end]);
         let head = head.map_err(|error| error.to_string())?;
         if head.v > VERSION {
-            return Err(format!("it is of version {}, and this program knows {VERSION}", head.v));
+            return Err(format!(
+                "the row has version {}, but this program supports only {VERSION}",
+                head.v
+            ));
         }
         let row = Self { at: head.at, json: head.form == "json", content: bytes.slice(end + 1..) };
         Ok((head.name.unwrap_or_else(|| stored.to_owned()), row))
@@ -229,8 +233,12 @@ impl fmt::Debug for Storage {
 }
 
 impl Storage {
-    /// Reads all that is kept under a provider's id. Fails where this replica does not lead it, or
-    /// where a row is not what this program can read.
+    /// Loads all rows stored under a provider's id.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this replica does not hold the provider's leader lease, or if a row cannot be
+    /// decoded.
     pub async fn open(link: Link, provider: &str) -> std::result::Result<Self, DeliverError> {
         let mut rows = BTreeMap::new();
         for (stored, bytes) in link.all_kept(provider).await? {
@@ -249,12 +257,12 @@ impl Storage {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// How many rows there are.
+    /// Returns the number of stored rows.
     pub fn len(&self) -> usize {
         self.shared.state.lock().rows.len()
     }
 
-    /// Whether nothing was ever kept.
+    /// Returns `true` if no rows are stored.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -344,7 +352,7 @@ impl Storage {
                 self.shared.staged.notified().await;
                 tokio::time::sleep(RIDE).await;
                 if let Err(error) = self.flush().await {
-                    tracing::debug!(provider = %self.shared.provider, %error, "rows wait");
+                    tracing::debug!(provider = %self.shared.provider, %error, "failed to store session data; retrying");
                     // They are still there.
                     self.shared.staged.notify_one();
                 }
@@ -425,7 +433,7 @@ fn refused(over: Over) -> StoreError {
     let why = match over {
         Over::Deposed => DeliverError::Deposed,
         Over::Closed => DeliverError::Unavailable {
-            why: "this connection is over".to_owned(),
+            why: "the connection has closed".to_owned(),
             retry_after: RIDE,
         },
     };

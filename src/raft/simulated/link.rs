@@ -49,7 +49,9 @@ pub(crate) async fn send(
             Ok(response.into())
         }
         Some(Part::Refused) => Err(RequestError::Refused("connection refused".to_owned())),
-        Some(Part::Unreachable) => Err(RequestError::Connect("no connection in time".to_owned())),
+        Some(Part::Unreachable) => {
+            Err(RequestError::Connect("the connection attempt timed out".to_owned()))
+        }
         Some(Part::Reset) | None => {
             Err(RequestError::Broken("connection reset by peer".to_owned()))
         }

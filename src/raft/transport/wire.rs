@@ -372,7 +372,7 @@ mod tests {
         payload.extend([19, 0].repeat(250_000));
         payload.push(noop);
         let refused = codec::decode::<Batch>(&payload).unwrap_err().to_string();
-        assert!(refused.contains("too deep"), "{refused}");
+        assert!(refused.contains("nested too deeply"), "{refused}");
         assert_eq!(codec::open::<Batch>(Kind::Batch, &bytes).map(|batch| batch.lane), Ok(3));
     }
 }

@@ -432,7 +432,7 @@ async fn m5_the_state_of_a_newer_program_is_left_as_it_is() {
         for _ in 0..2 {
             let error = open_at(dir.path(), LEVEL).unwrap_err();
             assert!(matches!(error, OpenError::Newer { .. }), "{error}");
-            let newer = format!("level {}", LEVEL + 1);
+            let newer = format!("protocol version {}", LEVEL + 1);
             assert!(error.to_string().contains(&newer), "{error}");
         }
         let names = std::fs::read_dir(dir.path()).unwrap().map(|one| one.unwrap().file_name());
