@@ -29,8 +29,8 @@ const OWN_MAX: usize = 1_024 + 128;
 const FOR_PEERS: usize = 64;
 
 /// The way to more descriptors, for messages.
-const HOW: &str = "raise the hard limit with `LimitNOFILE=` in the systemd unit, `--ulimit nofile=` for a \
-     container, or `ulimit -n` in the shell";
+const HOW: &str = "raise the hard limit with `LimitNOFILE=` in the systemd unit, `--ulimit \
+                   nofile=` for a container, or `ulimit -n` in the shell";
 
 /// An error returned when the file descriptor limit is too low to run a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

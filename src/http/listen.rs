@@ -153,7 +153,11 @@ pub async fn serve_with(
     drop(listener);
     let all_done = async { while open.join_next().await.is_some() {} };
     if tokio::time::timeout(limits.grace, all_done).await.is_err() {
-        tracing::warn!(left = open.len(), grace = ?limits.grace, "dropped connections that were still open at shutdown");
+        tracing::warn!(
+            left = open.len(),
+            grace = ?limits.grace,
+            "dropped connections that were still open at shutdown"
+        );
         open.shutdown().await;
     }
     drop(guard);

@@ -310,7 +310,7 @@ async fn o5_files_by_webhook_are_loaded_from_where_the_author_allows_it() {
         (
             new().files_from(&below).unwrap(),
             "menus/menu.png",
-            "allow it by .files_from_private(..)",
+            "allow it with .files_from_private(..)",
         ),
         (new().files_from_private(&below).unwrap(), "menus/menu.png", "17578 bytes"),
         (

@@ -118,7 +118,7 @@ async fn d4_mail_without_an_author_or_with_two_is_refused_and_bounces_make_no_tu
         ("From: a@a.example\r\nFrom: b@b.example\r\n\r\nhi", "more than one From"),
         ("From: a@a.example, b@b.example\r\n\r\nhi", "several"),
         ("Subject: x\r\n\r\nhi", "missing From"),
-        ("From: undisclosed-recipients:;\r\n\r\nhi", "nobody"),
+        ("From: undisclosed-recipients:;\r\n\r\nhi", "header is empty"),
         ("From: \"Ann\" <not an address>\r\n\r\nhi", "address"),
         ("\r\n\r\n", "From"),
         ("", "no header"),

@@ -30,8 +30,8 @@ pub mod intents {
     pub const MESSAGE_CONTENT: u64 = 1 << 15;
 }
 
-/// A Discord provider. See the [module documentation](crate::provider::discord) for details. Clones are handles to the
-/// same provider.
+/// A Discord provider. See the [module documentation](crate::provider::discord) for details. Clones
+/// are handles to the same provider.
 #[derive(Clone)]
 pub struct Discord {
     pub(crate) id: String,

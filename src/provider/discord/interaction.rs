@@ -63,7 +63,11 @@ impl Discord {
                         | RestError::Said { status: 500.., .. },
                     ) => tokio::time::sleep(ACKNOWLEDGE_PAUSE).await,
                     Err(fault) => {
-                        return tracing::debug!(id = %asked.id, %fault, "failed to acknowledge an interaction");
+                        return tracing::debug!(
+                            id = %asked.id,
+                            %fault,
+                            "failed to acknowledge an interaction"
+                        );
                     }
                 }
             }
@@ -98,7 +102,12 @@ impl Discord {
             Ok(message) => sent_id(&message).map(Some),
             // Never acknowledged, taken away by its user, or too old.
             Err(RestError::Said { status: 401 | 403 | 404, code, said }) => {
-                tracing::debug!(id = %asked.id, code, said, "the interaction no longer accepts a response; sending a regular message");
+                tracing::debug!(
+                    id = %asked.id,
+                    code,
+                    said,
+                    "the interaction no longer accepts a response; sending a regular message"
+                );
                 self.interactions.update(&StoredInteraction { answers: false, ..asked });
                 Ok(None)
             }

@@ -59,8 +59,8 @@ pub(crate) struct Source {
     pub(crate) from_the_beginning: bool,
 }
 
-/// An email provider. See the [module documentation](crate::provider::email) for details. Clones are handles to the
-/// same provider.
+/// An email provider. See the [module documentation](crate::provider::email) for details. Clones
+/// are handles to the same provider.
 #[derive(Clone)]
 pub struct Email {
     pub(crate) id: String,

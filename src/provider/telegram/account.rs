@@ -20,7 +20,8 @@ const API: &str = "https://api.telegram.org";
 /// How often it is tried to set the webhook, each time after the wait that is asked for.
 const SET_TRIES_MAX: u32 = 10;
 
-/// A Telegram provider. See the [module documentation](crate::provider::telegram) for details. Cheap to clone.
+/// A Telegram provider. See the [module documentation](crate::provider::telegram) for details.
+/// Cheap to clone.
 #[derive(Clone)]
 pub struct Telegram {
     pub(crate) id: String,
@@ -134,7 +135,11 @@ impl Telegram {
                     }
                 }
                 Err(fault) => {
-                    tracing::debug!(provider = %telegram.id, %fault, "failed to get the bot's username")
+                    tracing::debug!(
+                        provider = %telegram.id,
+                        %fault,
+                        "failed to get the bot's username"
+                    )
                 }
             }
         });
@@ -149,7 +154,11 @@ impl Telegram {
                 Ok(info) => info,
                 Err(BotApiError::Said { code: 401 | 404, .. }) => return Closed::Unlinked,
                 Err(fault) => {
-                    tracing::debug!(provider = %self.id, %fault, "failed to check the webhook's status");
+                    tracing::debug!(
+                        provider = %self.id,
+                        %fault,
+                        "failed to check the webhook's status"
+                    );
                     continue;
                 }
             };

@@ -115,8 +115,8 @@ impl Poller<'_> {
         match &fault {
             BotApiError::Said { code: 401 | 404, .. } => return Ok(None),
             BotApiError::Said { code: 409, said, .. } if said.contains("webhook") => {
-                let why = "this bot had a webhook, which polling has removed; any program that relied \
-                     on it no longer receives updates";
+                let why = "this bot had a webhook, which polling has removed; any program that \
+                           relied on it no longer receives updates";
                 let (at, why) = ("getUpdates".to_owned(), why.to_owned());
                 self.link.notice(&self.telegram.id, Notice::Bad(BadItem { at, why }));
                 let nothing = json!({ "drop_pending_updates": false });
@@ -125,10 +125,13 @@ impl Poller<'_> {
                 ended.await.map_err(|fault| self.fault(fault.to_string()))?;
             }
             BotApiError::Said { code: 409, .. } => {
-                tracing::info!(provider = %self.telegram.id, "polling was interrupted by another poller");
+                tracing::info!(
+                    provider = %self.telegram.id,
+                    "polling was interrupted by another poller"
+                );
                 if self.rival.lock().came(Instant::now()) {
-                    let why = "another program is polling with this token, so each receives only some \
-                         of the messages; stop it, or give it a separate bot";
+                    let why = "another program is polling with this token, so each receives only \
+                               some of the messages; stop it, or give it a separate bot";
                     let (at, why) = ("getUpdates".to_owned(), why.to_owned());
                     self.link.notice(&self.telegram.id, Notice::Bad(BadItem { at, why }));
                 }

@@ -163,7 +163,11 @@ impl Telegram {
                 let told = json!({ "callback_query_id": id });
                 let told = telegram.call("answerCallbackQuery", Some(&told), ANSWER_MAX).await;
                 if let Err(fault) = told {
-                    tracing::debug!(provider = %telegram.id, %fault, "failed to answer a callback query");
+                    tracing::debug!(
+                        provider = %telegram.id,
+                        %fault,
+                        "failed to answer a callback query"
+                    );
                 }
             });
         }

@@ -118,7 +118,11 @@ pub(crate) async fn run(whatsapp: &WhatsAppWeb, link: Link) -> Result<Closed, Pr
         closed = connection.listen(whatsapp, &link) => return Ok(closed),
     }
     if let Err(error) = connection.storage.flush().await {
-        tracing::debug!(provider = %whatsapp.id, %error, "failed to store session data at shutdown");
+        tracing::debug!(
+            provider = %whatsapp.id,
+            %error,
+            "failed to store session data at shutdown"
+        );
     }
     // Handlers that still run may have something to say, and its successor's login ends this.
     let (whatsapp, link) = (whatsapp.clone(), link.clone());
@@ -137,7 +141,12 @@ async fn may_connect(whatsapp: &WhatsAppWeb, storage: &Storage) -> Result<bool, 
     let done = match whatsapp.after_unlinked {
         AfterUnlinked::StayDown => {
             let way_out = "restart with AfterUnlinked::LinkAnew and scan the QR code";
-            tracing::error!(provider = %whatsapp.id, %why, way_out, "the device was unlinked; staying disconnected");
+            tracing::error!(
+                provider = %whatsapp.id,
+                %why,
+                way_out,
+                "the device was unlinked; staying disconnected"
+            );
             return Ok(false);
         }
         AfterUnlinked::TryAgain => storage.write(vec![(UNLINKED.to_owned(), None)]).await,
@@ -240,7 +249,11 @@ impl Connection {
             Err(error) => Err(error),
         };
         if let Err(error) = noted {
-            tracing::debug!(provider = %whatsapp.id, %error, "failed to record that the device was unlinked");
+            tracing::debug!(
+                provider = %whatsapp.id,
+                %error,
+                "failed to record that the device was unlinked"
+            );
         }
     }
 }

@@ -55,7 +55,11 @@ impl InboundDurabilityHook for Intake {
             loop {
                 match batch.clone().take_in(&self.id, &self.link).await {
                     Err(DeliverError::Unavailable { why, retry_after }) => {
-                        tracing::debug!(provider = %self.id, %why, "failed to deliver messages to the bot; retrying");
+                        tracing::debug!(
+                            provider = %self.id,
+                            %why,
+                            "failed to deliver messages to the bot; retrying"
+                        );
                         tokio::time::sleep(retry_after.max(AGAIN)).await;
                     }
                     taken => return taken,

@@ -352,7 +352,11 @@ impl Storage {
                 self.shared.staged.notified().await;
                 tokio::time::sleep(RIDE).await;
                 if let Err(error) = self.flush().await {
-                    tracing::debug!(provider = %self.shared.provider, %error, "failed to store session data; retrying");
+                    tracing::debug!(
+                        provider = %self.shared.provider,
+                        %error,
+                        "failed to store session data; retrying"
+                    );
                     // They are still there.
                     self.shared.staged.notify_one();
                 }

@@ -337,8 +337,8 @@ const SNAPSHOT_AGAIN: Duration = Duration::from_secs(1);
 async fn snapshot(State(inner): State<Arc<NodeState>>) -> Result<Json<SnapshotAnswer>, Problem> {
     let member = inner.member()?;
     if member.disk.is_short() {
-        let why = "this node is too low on disk space to build a snapshot; free some disk space or use \
-             another node";
+        let why = "this node is too low on disk space to build a snapshot; free some disk space \
+                   or use another node";
         return Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, "no_room", why));
     }
     let wanted = member.data().last_applied.map_or(0, |at| at.index());
@@ -413,6 +413,10 @@ async fn declare_dead(
     member.suspicions.dead(dead);
     let sessions = member.state.read(|machine| machine.sessions_of(dead));
     death_report::declare(&member, dead, DECLARE_WITHIN).await?;
-    tracing::info!(process = %dead, sessions, "process declared dead; its leases and locks are released");
+    tracing::info!(
+        process = %dead,
+        sessions,
+        "process declared dead; its leases and locks are released"
+    );
     Ok(Json(DeathAnswer { sessions }))
 }

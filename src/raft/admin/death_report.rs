@@ -42,7 +42,11 @@ async fn declare_predecessors(inner: Arc<NodeState>, member: Arc<Member>) {
     let predecessors = dir.predecessors();
     for process in &predecessors {
         while let Err(error) = declare(&member, *process, DECLARE_WITHIN).await {
-            tracing::debug!(%process, %error, "the report of an exited process is not committed yet");
+            tracing::debug!(
+                %process,
+                %error,
+                "the report of an exited process is not committed yet"
+            );
             tokio::time::sleep(AGAIN).await;
         }
         tracing::info!(%process, "reported this node's previous process as dead");
@@ -50,7 +54,10 @@ async fn declare_predecessors(inner: Arc<NodeState>, member: Arc<Member>) {
     if !predecessors.is_empty()
         && let Ok(Err(error)) = crate::env::off_thread(move || dir.predecessors_declared()).await
     {
-        tracing::debug!(%error, "failed to record the report of exited processes; it will be sent again");
+        tracing::debug!(
+            %error,
+            "failed to record the report of exited processes; it will be sent again"
+        );
     }
 }
 

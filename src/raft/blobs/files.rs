@@ -136,7 +136,10 @@ impl BlobFiles {
         if BlobId::of(&bytes) == id {
             return Ok(Some(bytes));
         }
-        tracing::error!(path = %path.display(), "a stored file is corrupt; it will be read from another node");
+        tracing::error!(
+            path = %path.display(),
+            "a stored file is corrupt; it will be read from another node"
+        );
         fs::remove_file(&path)?;
         Ok(None)
     }

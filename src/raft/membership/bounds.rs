@@ -33,7 +33,10 @@ pub(crate) async fn tend(member: Arc<Member>, told: Limits) {
             if let Err(error) = agree(&member, &command).await
                 && !std::mem::replace(&mut said, true)
             {
-                tracing::warn!(%error, "this node's configured limits have not been applied to the cluster yet");
+                tracing::warn!(
+                    %error,
+                    "this node's configured limits have not been applied to the cluster yet"
+                );
             }
         } else if member.command_level() >= command.level() {
             differed = differed.saturating_add(1);

@@ -103,7 +103,12 @@ async fn look(clients: &Clients, member: &Member, id: NodeId, claimed: &str) -> 
         let here = ask(clients, cluster, id, claimed).await;
         let gone = match ask(clients, cluster, id, &known).await {
             Found::Member { address, .. } if address.as_deref() != Some(claimed) => {
-                tracing::warn!(id, %known, claimed, "rejected a node that runs on a copy of a member's data directory");
+                tracing::warn!(
+                    id,
+                    %known,
+                    claimed,
+                    "rejected a node that runs on a copy of a member's data directory"
+                );
                 return Outcome::Copy(copied(id, &known));
             }
             Found::Member { .. } | Found::Other => true,

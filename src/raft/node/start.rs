@@ -55,8 +55,8 @@ impl NodeState {
         } else {
             lost = dir.identity().or(lost);
             if lost.is_none() {
-                let why = "the data directory is quarantined and its former identity is unknown; move \
-                     the directory away and join with an empty one";
+                let why = "the data directory is quarantined and its former identity is unknown; \
+                           move the directory away and join with an empty one";
                 return Err(NodeError::NotJoined { why: why.to_owned() });
             }
         }

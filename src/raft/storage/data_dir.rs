@@ -116,7 +116,11 @@ impl Drop for Inner {
         let ended = self.occupancy.get_mut().take().map_or(Ok(()), |occupancy| occupancy.end());
         if let Err(error) = ended {
             // The next process would take this one for dead while it lives. It must not get in.
-            tracing::error!(%error, dir = %self.root.display(), "failed to unlock the data directory");
+            tracing::error!(
+                %error,
+                dir = %self.root.display(),
+                "failed to unlock the data directory"
+            );
             std::mem::forget(self.lock.take());
         }
     }

@@ -107,7 +107,10 @@ impl DiskSpace {
         let free = match self.free() {
             Ok(free) => free,
             Err(error) => {
-                tracing::warn!(%error, "failed to read the free disk space of {}", self.root.display());
+                tracing::warn!(
+                    %error,
+                    "failed to read the free disk space of {}", self.root.display()
+                );
                 return self.is_short();
             }
         };
@@ -121,7 +124,11 @@ impl DiskSpace {
                  leadership; free some disk space and it resumes automatically"
             );
         } else if was_short && !is_short {
-            tracing::info!(free, dir = %self.root.display(), "enough disk space is available again");
+            tracing::info!(
+                free,
+                dir = %self.root.display(),
+                "enough disk space is available again"
+            );
         }
         self.keep_ballast(is_short, free);
         is_short
@@ -142,7 +149,10 @@ impl DiskSpace {
             Ok(())
         };
         if let Err(error) = kept {
-            tracing::warn!(%error, "failed to update the reserved disk space in {}", path.display());
+            tracing::warn!(
+                %error,
+                "failed to update the reserved disk space in {}", path.display()
+            );
         }
     }
 

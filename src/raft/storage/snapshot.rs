@@ -87,7 +87,11 @@ impl Snapshots {
                     break;
                 }
                 Err(error) => {
-                    tracing::error!(%error, path = %path.display(), "moved a corrupt snapshot aside");
+                    tracing::error!(
+                        %error,
+                        path = %path.display(),
+                        "moved a corrupt snapshot aside"
+                    );
                     let aside = path.with_extension("damaged");
                     fs::rename(&path, &aside).map_err(OpenError::io(&path, "moving it aside"))?;
                 }
@@ -118,7 +122,11 @@ impl Snapshots {
             && !self.is_damaged.swap(true, Ordering::Relaxed)
         {
             let path = file.path.display();
-            tracing::error!(%error, %path, "the snapshot is corrupt and will be rebuilt; check the disk");
+            tracing::error!(
+                %error,
+                %path,
+                "the snapshot is corrupt and will be rebuilt; check the disk"
+            );
         }
     }
 

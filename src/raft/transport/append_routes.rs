@@ -113,7 +113,11 @@ pub(super) async fn open_stream(
             Err(FrameError::Io(error)) => {
                 tracing::debug!(from, %error, "replication connection failed");
             }
-            Err(error) => tracing::warn!(from, %error, "closed a replication connection after a protocol error"),
+            Err(error) => tracing::warn!(
+                from,
+                %error,
+                "closed a replication connection after a protocol error"
+            ),
         }
     }));
     let upgraded = [(CONNECTION, "upgrade"), (UPGRADE, PROTOCOL)];

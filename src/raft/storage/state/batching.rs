@@ -108,7 +108,10 @@ impl Waits {
             match done {
                 Err(error) if is_full(&error) && !self.are_over() => {
                     if bears && !said {
-                        tracing::warn!(%error, "the disk is full; a snapshot is waiting for free space");
+                        tracing::warn!(
+                            %error,
+                            "the disk is full; a snapshot is waiting for free space"
+                        );
                         said = true;
                     }
                     std::thread::sleep(FULL_AGAIN);

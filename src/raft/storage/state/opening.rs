@@ -49,7 +49,10 @@ pub(crate) fn find(
     };
     // On a disk that is nearly full sled has many words for it, and all of them may be wrong.
     if matches!(why, Failed::NoRoom) || waits.is_short() {
-        tracing::warn!(%why, "not enough disk space to open the state; rebuilding it from the snapshot and log");
+        tracing::warn!(
+            %why,
+            "not enough disk space to open the state; rebuilding it from the snapshot and log"
+        );
         return Ok(OpenedRecords { passed_over: true, ..OpenedRecords::default() });
     }
     set_aside(dir, &why)?;

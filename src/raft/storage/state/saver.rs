@@ -145,8 +145,11 @@ impl Saver {
         self.rewrite = places;
         if rewrites && let Err(why) = &saved {
             // Whatever became of it: memory, log and snapshot have the state, and it is tried again.
-            tracing::warn!(%why, "failed to rewrite the state; until that succeeds, a restart replays more of the \
-                 log");
+            tracing::warn!(
+                %why,
+                "failed to rewrite the state; until that succeeds, a restart replays more of the \
+                 log"
+            );
             // What changed since the last save point is not in records that stay.
             self.replica.write().detached = true;
             return None;
@@ -172,7 +175,10 @@ impl Saver {
                 fatal("saving the state failed", &why);
             }
             Err(why) => {
-                tracing::warn!(%why, "failed to save the state; it will be rewritten when disk space is available");
+                tracing::warn!(
+                    %why,
+                    "failed to save the state; it will be rewritten when disk space is available"
+                );
                 self.disk = None;
             }
         }
@@ -206,7 +212,10 @@ impl Saver {
             let builder = std::thread::Builder::new().name("botmesh-save".to_owned());
             let behind = || {
                 if let Err(error) = nice(BACKGROUND) {
-                    tracing::debug!(%error, "failed to lower the thread priority; writing the state at normal priority");
+                    tracing::debug!(
+                        %error,
+                        "failed to lower the thread priority; writing the state at normal priority"
+                    );
                 }
                 run()
             };
@@ -214,7 +223,10 @@ impl Saver {
                 Ok(Ok(written)) => written,
                 Ok(Err(panic)) => std::panic::resume_unwind(panic),
                 Err(error) => {
-                    tracing::warn!(%error, "failed to start a background thread to write the state");
+                    tracing::warn!(
+                        %error,
+                        "failed to start a background thread to write the state"
+                    );
                     run()
                 }
             }

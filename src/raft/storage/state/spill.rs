@@ -45,8 +45,11 @@ impl Spill {
         }
         self.spilled += std::mem::take(&mut self.gathered);
         if let Err(why) = self.write(loading) {
-            tracing::warn!(%why, "failed to write the snapshot to disk; keeping the rest in memory until the next \
-                 save point");
+            tracing::warn!(
+                %why,
+                "failed to write the snapshot to disk; keeping the rest in memory until the next \
+                 save point"
+            );
             self.has_failed = true;
         }
     }
