@@ -1,17 +1,17 @@
-# Three replicas on one machine, and no other service.
+# Runs a three-node cluster on one machine.
 #
 #   (umask 077; head -c 32 /dev/urandom | base64 > cluster/secret); sudo chown 10001 cluster/secret
 #   docker compose --file cluster/compose.yaml up --detach
 #
-# With one address for all, http://127.0.0.1:8080, that leads to nodes which are ready:
+# To add a load balancer at http://127.0.0.1:8080 that forwards requests to ready nodes:
 #
 #   docker compose --file cluster/compose.yaml --profile balancer up --detach
 #
-# On three machines: one service on each, with addresses that the others reach in place of n1, n2 and n3.
+# For three machines, run one service on each, and replace n1, n2 and n3 with addresses that the other nodes can reach.
 x-node: &node
   image: ${BOTMESH_IMAGE:-botmesh}
   restart: unless-stopped
-  # Longer than a stop takes (stop_within, 8 s by default, and some seconds more).
+  # Allow twice shutdown_timeout (8 s by default) plus 14 s.
   stop_grace_period: 30s
   secrets: [botmesh]
 x-settings: &settings

@@ -1,11 +1,11 @@
-# Three replicas on Kubernetes: a StatefulSet with a disk for each, and no database.
+# Runs a three-node cluster as a StatefulSet, with a persistent volume for each node.
 #
 #   kubectl create secret generic botmesh --from-literal=secret="$(head -c 32 /dev/urandom | base64)"
 #   kubectl apply --filename cluster/kubernetes.yaml
 #
-# The image is that of cluster/Dockerfile.
+# Build the image with cluster/Dockerfile.
 
-# How the replicas find each other, also before they are ready.
+# Headless service that lets the nodes find each other, even before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -18,7 +18,7 @@ spec:
   ports:
     - {name: cluster, port: 9101, targetPort: cluster}
 ---
-# Where webhooks and users come in: to replicas that are ready.
+# Service for webhooks and users. It routes only to nodes that are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -29,7 +29,7 @@ spec:
   ports:
     - {name: public, port: 80, targetPort: public}
 ---
-# Of three, one may be away.
+# A three-node cluster tolerates one unavailable node.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -47,7 +47,7 @@ metadata:
 spec:
   serviceName: botmesh
   replicas: 3
-  # The first start founds the group once all three are there.
+  # Start all pods in parallel, because the cluster bootstraps only when all three are running.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: botmesh}
@@ -55,7 +55,7 @@ spec:
     metadata:
       labels: {app: botmesh}
     spec:
-      # The drain below and the stop after it.
+      # Covers the preStop drain and the shutdown that follows it.
       terminationGracePeriodSeconds: 60
       affinity:
         podAntiAffinity:
@@ -82,7 +82,7 @@ spec:
           ports:
             - {name: public, containerPort: 8101}
             - {name: cluster, containerPort: 9101}
-          # A process that is merely not ready may be waiting for the others: only a dead one is started again.
+          # Restart only an unresponsive process. A node that is not ready may be waiting for the others.
           livenessProbe:
             httpGet: {path: /livez, port: cluster}
             periodSeconds: 5
