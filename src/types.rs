@@ -1,9 +1,8 @@
-//! The names every layer shares.
+//! Identifiers, keys and messages used throughout the crate.
 //!
-//! Problem: a fence, an incarnation and a ticket are all integers, and a chat's name reaches us as
-//! three strings; mixing two of them up is how a bot answers the wrong chat. So each has a type of
-//! its own, and a chat has exactly one text form (its *canonical string*), used as the key of its
-//! queue, its checkpoint and its replies, on disk, on the wire and in the HTTP API.
+//! Fencing tokens, session IDs, tickets and revisions are all integers. Each has a separate type so
+//! that you cannot mix them up. A [`ChatKey`] identifies a chat, and has one canonical string form
+//! that is used in storage and in the HTTP API.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,13 +11,13 @@ use compact_str::CompactString;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
-/// A member of the Raft group. Allocated by the group, never reused (guarantee K3). The founder is 1.
+/// The ID of a node. The cluster assigns IDs starting at 1 and never reuses them.
 pub type NodeId = u64;
 
-/// The longest key (chat, lead, lock, row), in bytes of its canonical string (guarantee M3).
+/// The maximum length in bytes of a chat key, row key, lock name or leader lease name.
 pub const KEY_BYTES_MAX: usize = 512;
 
-/// The largest value of one row, journaled body or reply, in bytes (guarantee M3).
+/// The maximum size in bytes of a row's value, a journaled message or a reply.
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
 
 macro_rules! number {
@@ -39,63 +38,66 @@ macro_rules! number {
 }
 
 number! {
-    /// Grows with every grant of any turn, lead or lock in the group; tells a newer owner from an
-    /// older one.
+    /// A fencing token. It increases with every grant of a turn, leader lease or lock in the
+    /// cluster, so a resource can reject requests from a previous holder.
     Fence
 }
 number! {
-    /// One life of a replica, as the group names it: allocated by the log when the session opens,
-    /// never reused (guarantee A3). Over HTTP it is the session's id.
+    /// The ID of one session of a replica. The cluster assigns it when the session opens and never
+    /// reuses it. The HTTP API calls it the session ID.
     Incarnation
 }
 number! {
-    /// A place in a queue. Unique per prefix, growing in queue order per key (guarantee K6).
+    /// The ID of a position in a queue. IDs are unique within a namespace and increase in queue
+    /// order.
     TicketId
 }
 number! {
-    /// The version of a row. Never used twice for a key, also across a delete (guarantee K6).
+    /// The version of a row. A key never has the same revision twice, even after a delete.
     Revision
 }
 
-/// Why a name or a key is not acceptable.
+/// An error for an invalid name or key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NameError {
-    /// The text is empty.
-    #[error("{what} is empty; give it at least one character")]
+    /// The value is empty.
+    #[error("{what} is empty; use at least one character")]
     Empty {
-        /// Which name.
+        /// The kind of name or key.
         what: &'static str,
     },
-    /// The text is longer than allowed.
-    #[error("{what} has {len} bytes; at most {max} are allowed")]
+    /// The value is too long.
+    #[error("{what} is {len} bytes long; use at most {max}")]
     TooLong {
-        /// Which name.
+        /// The kind of name or key.
         what: &'static str,
-        /// Its length in bytes.
+        /// The value's length in bytes.
         len: usize,
-        /// The most that is allowed, in bytes.
+        /// The maximum length in bytes.
         max: usize,
     },
-    /// A character that is not allowed.
-    #[error("{what} holds {found:?}; {allowed}")]
+    /// The value contains an invalid character.
+    #[error("{what} contains the invalid character {found:?}; {allowed}")]
     Character {
-        /// Which name.
+        /// The kind of name or key.
         what: &'static str,
-        /// The character.
+        /// The invalid character.
         found: char,
-        /// What is allowed, in words.
+        /// A description of the valid characters.
         allowed: &'static str,
     },
-    /// Not the canonical string of a chat key.
-    #[error("{text:?} is not a chat key; write channel:chat or channel:chat:participant")]
+    /// The value is not a valid chat key.
+    #[error("{text:?} is not a chat key; use channel:chat or channel:chat:participant")]
     NotAChatKey {
-        /// What was given, cut to 64 characters.
+        /// The invalid value, truncated to 64 characters.
         text: String,
     },
 }
 
-/// Separates bots that share one group (guarantee A4): 1 to 64 of `A–Z a–z 0–9 . _ -`.
+/// A namespace that isolates bots that share a cluster. It consists of 1 to 64 characters from
+/// `A-Z a-z 0-9 . _ -`.
+#[doc(alias = "Namespace")]
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(transparent)]
 // Nearly every command and effect has one, and a short one costs no allocation so.
@@ -110,7 +112,7 @@ impl<'de> Deserialize<'de> for Prefix {
 }
 
 impl Prefix {
-    /// Checks and takes a prefix.
+    /// Creates a prefix, or returns an error if `text` is not a valid name.
     ///
     /// ```
     /// use botmesh::types::Prefix;
@@ -123,7 +125,7 @@ impl Prefix {
         Ok(Self(text.into()))
     }
 
-    /// The text.
+    /// Returns the prefix as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -148,7 +150,8 @@ impl From<Prefix> for String {
     }
 }
 
-/// Checks a name of the kind prefixes, node names and replica ids are.
+/// Validates a prefix, node name or replica ID: 1 to 64 characters from `A-Z a-z 0-9 . _ -`. `what`
+/// names the value in the error.
 pub fn check_name(what: &'static str, text: &str) -> Result<(), NameError> {
     if text.is_empty() {
         return Err(NameError::Empty { what });
@@ -164,7 +167,8 @@ pub fn check_name(what: &'static str, text: &str) -> Result<(), NameError> {
     }
 }
 
-/// Checks a key as it comes from outside: 1 to [`KEY_BYTES_MAX`] bytes, no control characters.
+/// Validates a key: 1 to [`KEY_BYTES_MAX`] bytes without control characters. `what` names the value
+/// in the error.
 pub fn check_key(what: &'static str, text: &str) -> Result<(), NameError> {
     if text.is_empty() {
         return Err(NameError::Empty { what });
@@ -183,11 +187,11 @@ pub fn check_key(what: &'static str, text: &str) -> Result<(), NameError> {
 /// What is escaped inside one part of a canonical string.
 const PART: &AsciiSet = &CONTROLS.add(b':').add(b'%');
 
-/// One chat, or in a group one participant of it (guarantee B2): the unit that has a queue, a turn, a
-/// checkpoint and a conversation.
+/// Identifies a chat, or one participant in a group chat. Each key has its own message queue, turn
+/// and conversation.
 ///
-/// Its canonical string is `channel:chat` or `channel:chat:participant`; `:`, `%` and control
-/// characters inside a part are percent-escaped, so that two different keys never meet.
+/// The string form is `channel:chat` or `channel:chat:participant`. Within each part, `:`, `%` and
+/// control characters are percent-encoded, so different keys never have the same string.
 ///
 /// ```
 /// use botmesh::types::ChatKey;
@@ -195,24 +199,25 @@ const PART: &AsciiSet = &CONTROLS.add(b':').add(b'%');
 /// assert_eq!(key.to_string(), "demo:room%3A1:ann");
 /// assert_eq!(key.to_string().parse::<ChatKey>().unwrap(), key);
 /// ```
+#[doc(alias = "ChatId")]
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ChatKey {
-    /// The provider's id: `telegram`, `demo`, …
+    /// The provider's ID, such as `telegram`.
     pub channel: String,
-    /// The chat's id as the provider names it.
+    /// The chat's ID on the platform.
     pub chat: String,
-    /// In a group, who speaks.
+    /// The user's ID in a group chat.
     pub participant: Option<String>,
 }
 
 impl ChatKey {
-    /// The key of a chat between two.
+    /// Creates a key without a participant, as used for a private chat.
     pub fn new(channel: impl Into<String>, chat: impl Into<String>) -> Self {
         Self { channel: channel.into(), chat: chat.into(), participant: None }
     }
 
-    /// The key of one participant of a group.
+    /// Narrows the key to one participant in a group chat.
     #[must_use]
     pub fn participant(mut self, participant: impl Into<String>) -> Self {
         self.participant = Some(participant.into());
@@ -229,7 +234,7 @@ impl ChatKey {
         canonical(&self.channel, &self.chat, None)
     }
 
-    /// Checks the parts and the length of the canonical string.
+    /// Returns an error if a part is empty or the string form exceeds [`KEY_BYTES_MAX`] bytes.
     pub fn check(&self) -> Result<(), NameError> {
         for (what, part) in [("channel", &self.channel), ("chat", &self.chat)] {
             if part.is_empty() {
@@ -300,15 +305,16 @@ impl From<ChatKey> for String {
     }
 }
 
-/// Names one life of an operating system process: minted by the parent that waits for it, else by the
-/// process itself. Sessions carry it, so that whoever is certain that the process is dead can end
-/// all of them at once.
+/// Identifies one run of an operating system process.
+///
+/// The supervisor creates the token, or the process itself if it is unsupervised. Sessions carry
+/// the token, so that all of them can be ended at once when the process is known to have exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ProcessToken(pub u128);
 
 impl ProcessToken {
-    /// One that no process ever had.
+    /// Generates a unique random token.
     pub fn random() -> Self {
         Self(crate::env::uuid().as_u128())
     }
@@ -326,7 +332,7 @@ impl FromStr for ProcessToken {
         let fault = |found| NameError::Character {
             what: "process token",
             found,
-            allowed: "it is 32 hexadecimal digits",
+            allowed: "use 32 hexadecimal digits",
         };
         if let Some(found) = text.chars().find(|c| !c.is_ascii_hexdigit()) {
             return Err(fault(found));
@@ -342,13 +348,13 @@ impl FromStr for ProcessToken {
     }
 }
 
-/// What a replica calls itself (guarantee A3): a random UUID unless the operator named it.
+/// The name of a replica. It is a random UUID unless the operator sets it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ReplicaId(pub String);
 
 impl ReplicaId {
-    /// A random UUID.
+    /// Generates an ID from a random UUID.
     pub fn random() -> Self {
         Self(crate::env::uuid().to_string())
     }
@@ -360,23 +366,23 @@ impl fmt::Display for ReplicaId {
     }
 }
 
-/// A message that reached the bot, as providers hand it over and as the journal keeps it (JSON,
-/// because its users own it).
+/// An incoming message, as delivered by a provider and stored in the journal.
+#[doc(alias = "Update")]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Message {
-    /// The provider's id of this message; the same id is handled once (guarantee G1).
+    /// The provider's ID for the message, which is used to detect duplicates.
     pub id: String,
-    /// The chat.
+    /// The chat that the message came from.
     pub chat: ChatKey,
     /// The text, as the user wrote it.
     pub text: String,
-    /// What kind of message: `text` unless the provider says otherwise.
+    /// The kind of message. Defaults to `text`.
     #[serde(rename = "type", default = "text_kind")]
     pub kind: String,
     /// The user's language, as a BCP 47 tag.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lang: Option<String>,
-    /// What else the provider sent, untouched.
+    /// Additional platform-specific data, as sent by the provider.
     #[serde(default, skip_serializing_if = "serde_json::Value::is_null")]
     pub extra: serde_json::Value,
 }
@@ -386,7 +392,7 @@ fn text_kind() -> String {
 }
 
 impl Message {
-    /// A text message.
+    /// Creates a text message.
     pub fn text(id: impl Into<String>, chat: ChatKey, text: impl Into<String>) -> Self {
         Self {
             id: id.into(),
@@ -399,30 +405,30 @@ impl Message {
     }
 }
 
-/// The tables of rows.
+/// A table in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Table {
-    /// A chat's conversation.
+    /// Conversation checkpoints, keyed by chat.
     Checkpoint,
-    /// A user's state.
+    /// User state, keyed by user.
     User,
-    /// A chat's own facts.
+    /// Other per-chat data, keyed by chat.
     Chat,
-    /// Whatever the bot keeps.
+    /// General-purpose key-value data.
     Kv,
 }
 
-/// Names one row inside a store's prefix.
+/// Identifies a row within a store's namespace.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RowKey {
-    /// Which table.
+    /// The table that contains the row.
     pub table: Table,
-    /// The key; for checkpoints and chat rows a chat's canonical string.
+    /// The row's key. For checkpoints and chat rows, this is the chat key as a string.
     pub key: String,
 }
 
 impl RowKey {
-    /// A key of a table.
+    /// Creates a key for a row in `table`.
     pub fn new(table: Table, key: impl Into<String>) -> Self {
         Self { table, key: key.into() }
     }

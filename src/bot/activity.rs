@@ -14,17 +14,17 @@ const SLOTS_MAX: usize = 360;
 /// Two for each doubling of the time, from a microsecond to an hour.
 const BUCKETS: usize = 64;
 
-/// Ten seconds of a bot's work.
+/// Message statistics for a 10-second interval. See [`Bot::activity`](crate::Bot::activity).
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct ActivitySlot {
-    /// How long ago they began, in seconds.
+    /// The number of seconds since the interval started.
     pub ago_s: u64,
-    /// Messages that were handled.
+    /// The number of messages handled.
     pub messages: u64,
-    /// How long one took in the middle, and one in a hundred at least, in ms.
+    /// The median handling time, in milliseconds.
     pub p50_ms: f64,
-    /// See `p50_ms`.
+    /// The 99th percentile of the handling time, in milliseconds.
     pub p99_ms: f64,
 }
 

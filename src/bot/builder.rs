@@ -1,6 +1,8 @@
 //! How a bot is put together; every fault is found here, at once, and none later.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+mod checks;
+
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -33,10 +35,8 @@ use super::runtime::services::Services;
 use super::runtime::services::{PAUSES_AT_ONCE_MAX, Phase, TURNS_AT_ONCE_MAX};
 use super::runtime::step_timer::StepTimer;
 use super::runtime::{RetryIf, Runtime};
-use super::schedule::Scheduled;
 use super::schedule::job::Job;
 use super::schedule::tick::{AnyJobHandler, JobHandler, Tick};
-use crate::clock::SystemClock;
 use crate::content::Content;
 use crate::coordinator::{Coordinator, CoordinatorOptions, MemoryCoordinator, Pulse, Sticky};
 use crate::group::MemoryHub;
@@ -45,8 +45,8 @@ use crate::store::{Feature, Store};
 use crate::task::Tasks;
 use crate::watch;
 
-/// Collects what a bot is made of. See [`Bot`] for a whole example.
-#[must_use = "a bot is made by build()"]
+/// Configures and builds a [`Bot`]. See the [`bot` module](crate::bot) for a complete example.
+#[must_use = "call build() to create the bot"]
 #[derive(Default)]
 pub struct BotBuilder {
     providers: Vec<Arc<dyn Provider>>,
@@ -75,33 +75,40 @@ impl fmt::Debug for BotBuilder {
 }
 
 impl BotBuilder {
-    /// Adds a transport. An `Arc` of one is one too.
+    /// Adds a provider, which connects the bot to a chat platform. Also accepts an `Arc` of a
+    /// provider.
+    #[doc(alias("platform", "adapter", "transport"))]
     pub fn provider(mut self, provider: impl Provider) -> Self {
         self.providers.push(Arc::new(provider));
         self
     }
 
-    /// What it keeps its data in; a private one in memory where none is given.
+    /// Sets the store. Defaults to a private in-memory store.
     pub fn store(mut self, store: impl Store) -> Self {
         self.store = Some(Arc::new(store));
         self
     }
 
-    /// Shares its chats with other replicas (guarantee A2). Without it the bot is one process.
+    /// Lets the bot share its chats with other replicas. This also requires a shared
+    /// [`store`](Self::store). By default, the bot runs as a single process.
+    #[doc(alias("cluster", "replicas"))]
     pub fn coordination(mut self, coordination: Coordination) -> Self {
         self.coordination = Some(coordination);
         self
     }
 
-    /// Adds a flow.
+    /// Registers a flow, so that handlers can start it with [`Ctx::enter`].
+    #[doc(alias("dialogue", "wizard"))]
     pub fn flow<S: State>(mut self, flow: Flow<S>) -> Self {
         self.flows.push(flow.into_any());
         self
     }
 
-    /// Adds a conversation that is one async function from beginning to end. It is entered like a
-    /// flow and lives in the memory of the replica that entered it: where another one takes the
-    /// chat, the [`Handover`]'s fallback decides. See [`Flow::of_one_piece`] for its options.
+    /// Registers a conversation written as a single async function.
+    ///
+    /// You enter it like a flow, but it exists only in the memory of the replica that started it.
+    /// If another replica takes over the chat, [`Handover::fallback`] applies. To set options, use
+    /// [`Flow::from_fn`].
     ///
     /// ```
     /// use botmesh::bot::{Bot, FlowId, Route};
@@ -124,34 +131,45 @@ impl BotBuilder {
         self.flow(Flow::from_fn(id, dialogue))
     }
 
-    /// How long a question waits for its answer where neither it nor its flow says anything else;
-    /// then the conversation ends. Without it, for ever.
+    /// Sets how long a question waits for an answer before the conversation ends. By default,
+    /// questions wait indefinitely.
+    ///
+    /// [`Flow::timeout`] and [`Ask::timeout`](super::Ask::timeout) override this setting.
     pub fn conversation_timeout(mut self, timeout: Duration) -> Self {
         self.conversation_timeout = Some(timeout);
         self
     }
 
-    /// A conversation of a [persistent](Flow::persistent) flow leaves memory once its chat has been silent for so
-    /// long, a second at least. The next message continues it from its checkpoint, as on another replica: the step
-    /// runs again up to its question, silently. Without this, each conversation takes memory until it ends.
+    /// Unloads conversations of [persistent](Flow::persistent) flows from memory after their chat
+    /// has been idle for `silence` (at least one second). By default, a conversation stays in
+    /// memory until it ends.
     ///
-    /// One that has a timeout running, or waits at a later question of its step, stays.
+    /// The next message resumes the conversation from its checkpoint: the step is replayed up to
+    /// its question, without sending anything again.
+    ///
+    /// A conversation stays in memory if it has a running timeout, or if it is waiting at any
+    /// question but the first of its step.
     pub fn unload_after(mut self, silence: Duration) -> Self {
         self.unload_after = Some(silence);
         self
     }
 
-    /// Adds a hook: it sees every message under its turn, before the conversation or the handler,
-    /// may change what they see ([`Ctx::set_text`] and others), and may stop it. Hooks run in the
-    /// order they were added; what they made of an answer that a checkpoint keeps travels with it,
-    /// and they do not run for it again.
+    /// Adds a hook (middleware) that runs on every message, before the conversation or handler.
+    ///
+    /// A hook can modify the message, for example with [`Ctx::set_text`], or stop it by returning
+    /// [`Pass::Stop`]. Hooks run during the chat's turn, in the order they were added. If a
+    /// checkpoint stores an answer, it stores the modified message, and hooks do not run on it
+    /// again.
     ///
     /// ```
     /// use botmesh::bot::{Bot, Pass};
     ///
     /// let bot = Bot::builder()
-    ///     .before_message(async |ctx| Ok(if ctx.text() == "/mute" { Pass::Stop } else { Pass::On }));
+    ///     .before_message(async |ctx| {
+    ///         Ok(if ctx.text() == "/mute" { Pass::Stop } else { Pass::Continue })
+    ///     });
     /// ```
+    #[doc(alias("middleware", "filter", "interceptor"))]
     pub fn before_message<F>(mut self, hook: F) -> Self
     where
         F: Clone + AsyncFnOnce(&mut Ctx) -> Result<Pass> + for<'a> Hook<'a>,
@@ -160,7 +178,9 @@ impl BotBuilder {
         self
     }
 
-    /// Adds a handler: an async function or closure of `&mut Ctx`.
+    /// Adds a handler for the messages that match `route`. The handler is an async function or
+    /// closure that takes `&mut Ctx`.
+    #[doc(alias("route", "handler"))]
     pub fn on<F>(mut self, route: impl Into<Route>, handler: F) -> Self
     where
         F: Clone + AsyncFnOnce(&mut Ctx) -> Result + for<'a> Handler<'a>,
@@ -177,8 +197,9 @@ impl BotBuilder {
         self.on(Route::command(name), handler)
     }
 
-    /// Runs this on every replica at multiples of a period: `30s`, `5m`. Shorthand for
-    /// [`BotBuilder::job`] with [`Job::every`].
+    /// Runs `handler` on every replica at a fixed period, such as `30s` or `5m`. This is shorthand
+    /// for [`BotBuilder::job`] with [`Job::every`].
+    #[doc(alias = "interval")]
     pub fn every<F>(self, period: impl Into<String>, handler: F) -> Self
     where
         F: Clone + AsyncFnOnce(&mut Tick) -> Result + for<'a> JobHandler<'a>,
@@ -186,8 +207,9 @@ impl BotBuilder {
         self.job(Job::every(period), handler)
     }
 
-    /// Runs this on every replica at the times of a cron expression in UTC. Shorthand for
+    /// Runs `handler` on every replica on a cron schedule, in UTC. This is shorthand for
     /// [`BotBuilder::job`] with [`Job::cron`].
+    #[doc(alias = "cron")]
     pub fn schedule<F>(self, cron: impl Into<String>, handler: F) -> Self
     where
         F: Clone + AsyncFnOnce(&mut Tick) -> Result + for<'a> JobHandler<'a>,
@@ -195,8 +217,10 @@ impl BotBuilder {
         self.job(Job::cron(cron), handler)
     }
 
-    /// Adds a job: an async function or closure of `&mut Tick`. One with an id is durable: each
-    /// occurrence runs on one replica (guarantee G4). See [`Job`].
+    /// Adds a scheduled job. The handler is an async function or closure that takes `&mut Tick`.
+    ///
+    /// A job with an [ID](Job::id) is durable, and each occurrence runs on one replica. A job
+    /// without an ID runs on every replica.
     pub fn job<F>(mut self, job: Job, handler: F) -> Self
     where
         F: Clone + AsyncFnOnce(&mut Tick) -> Result + for<'a> JobHandler<'a>,
@@ -205,7 +229,9 @@ impl BotBuilder {
         self
     }
 
-    /// What becomes of replies that may have arrived (default [`OnUnknown::Resend`]).
+    /// Sets whether a reply is sent again if the bot cannot tell whether it was delivered. Defaults
+    /// to [`OnUnknown::Resend`].
+    #[doc(alias("on_unknown", "at-least-once", "at-most-once"))]
     pub fn on_unknown_delivery(mut self, on_unknown: OnUnknown) -> Self {
         self.on_unknown = on_unknown;
         self
@@ -216,8 +242,12 @@ impl BotBuilder {
         self.on_unknown_delivery(on_unknown)
     }
 
-    /// What the user is told when their message is given up: its handler failed at each attempt, or ended
-    /// the process. Said once, by whichever replica is there. Without it they are told nothing.
+    /// Sets the message sent to a user whose message becomes a dead letter. By default, nothing is
+    /// sent.
+    ///
+    /// This happens when the handler fails or crashes the process on every attempt. The failure
+    /// message is posted once, by any available replica.
+    #[doc(alias = "say_on_failure")]
     pub fn failure_message(mut self, content: impl Into<Content>) -> Self {
         self.say_on_failure = Some(content.into());
         self
@@ -228,17 +258,25 @@ impl BotBuilder {
         self.failure_message(content)
     }
 
-    /// Which messages are handled again after their handler or step failed, by the error and the number of the
-    /// attempt, from 1 (default: all, five times in 40 s). One that is not is given up at once, as one whose
-    /// attempts are over: it becomes a dead letter.
+    /// Sets which failed messages are retried. By default, every failure is retried, for a total of
+    /// five attempts over about 40 seconds.
+    ///
+    /// The predicate receives the error and the attempt number, starting at 1. If it returns
+    /// `false`, the message becomes a dead letter immediately. Retries require durability.
     ///
     /// ```
+    /// use std::num::ParseIntError;
+    ///
     /// use botmesh::bot::{Bot, RuntimeError};
     ///
-    /// // What does not parse now will not parse in a minute.
-    /// let hopeless = |error: &RuntimeError| error.to_string().contains("not a number");
-    /// let bot = Bot::builder().retry_if(move |error, attempt| attempt < 3 && !hopeless(error));
+    /// let bot = Bot::builder().retry_if(|error, attempt| match error {
+    ///     // Parsing the same text again would fail again.
+    ///     RuntimeError::Handler { source, .. } | RuntimeError::Step { source, .. }
+    ///         if source.is::<ParseIntError>() => false,
+    ///     _ => attempt < 3,
+    /// });
     /// ```
+    #[doc(alias("retry", "backoff"))]
     pub fn retry_if(
         mut self,
         again: impl Fn(&RuntimeError, u32) -> bool + Send + Sync + 'static,
@@ -247,23 +285,28 @@ impl BotBuilder {
         self
     }
 
-    /// Who may talk to the bot, and how much. Without it, everybody.
+    /// Sets who can use the bot and how many messages they can send. By default, there are no
+    /// restrictions.
     ///
     /// ```
     /// use std::time::Duration;
     ///
     /// use botmesh::bot::{Access, Bot};
     ///
-    /// let access = Access::everybody().limit(20, Duration::from_secs(60)).say_on_limit("Slowly, please.");
+    /// let access = Access::everybody()
+    ///     .rate_limit(20, Duration::from_secs(60))
+    ///     .rate_limit_message("Please slow down.");
     /// let bot = Bot::builder().access(access);
     /// ```
+    #[doc(alias("rate_limit", "allowlist"))]
     pub fn access(mut self, access: Access) -> Self {
         self.access = Some(access);
         self
     }
 
-    /// Remembers the last so many messages of each chat, the bot's own among them, 100 at most:
-    /// [`Ctx::history`] has them.
+    /// Stores the most recent `messages` messages of each chat (at most 100), including the bot's
+    /// replies. Read them with [`Ctx::history`]. By default, no history is stored.
+    #[doc(alias("remember", "transcript"))]
     pub fn keep_history(mut self, messages: usize) -> Self {
         self.remembered = messages.min(history::MESSAGES_MAX);
         self
@@ -274,9 +317,11 @@ impl BotBuilder {
         self.keep_history(messages)
     }
 
-    /// By whose sessions durable jobs are claimed, where it is not the coordinator of the chats: one
-    /// with a longer lease, say, for a replica that may freeze. It is opened and closed with the
-    /// bot, and belongs to the store's group and prefix.
+    /// Sets a separate coordinator for claiming durable jobs, for example one with a longer lease.
+    /// Defaults to the coordinator used for chats.
+    ///
+    /// The bot opens and closes this coordinator. It must use the same cluster and namespace as the
+    /// store.
     pub fn scheduler(mut self, coordinator: impl Coordinator) -> Self {
         self.scheduler = Some(Arc::new(coordinator));
         self
@@ -288,7 +333,11 @@ impl BotBuilder {
         self
     }
 
-    /// Makes the bot, or says everything that is wrong with it.
+    /// Validates the configuration and builds the bot.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`BuildError`] that lists every problem found.
     pub async fn build(mut self) -> Result<Bot, BuildError> {
         let mut faults = Vec::new();
         let providers = self.check_providers(&mut faults);
@@ -300,11 +349,12 @@ impl BotBuilder {
             return Err(BuildError { faults });
         };
         if !carriers.store.is_shared() && self.coordination.is_some() {
-            tracing::warn!("the store is not shared: each replica sees data of its own");
+            tracing::warn!("the store is not shared, so each replica sees different data");
         }
         if !carriers.store.supports(Feature::CheckpointCas) {
             tracing::warn!(
-                "the store has no compare-and-set checkpoints: they are fenced locally only"
+                "the store does not support compare-and-set, so checkpoint writes are \
+                     fenced only locally"
             );
         }
         let routes = Routes::new(self.routes);
@@ -365,86 +415,6 @@ impl BotBuilder {
         Ok(Bot::new(runtime, carriers.provider_session, carriers.provider_down))
     }
 
-    fn check_providers(&self, faults: &mut Vec<Fault>) -> BTreeMap<String, Arc<dyn Provider>> {
-        let mut providers: BTreeMap<String, Arc<dyn Provider>> = BTreeMap::new();
-        for provider in &self.providers {
-            let id = provider.id().to_owned();
-            if let Err(error) = crate::types::check_name("a provider's id", &id) {
-                faults.push(Fault::ProviderName { id, why: error.to_string() });
-            } else if providers.insert(id.clone(), provider.clone()).is_some() {
-                faults.push(Fault::ProviderTwice { id });
-            }
-        }
-        if self.providers.is_empty() {
-            faults.push(Fault::NoProvider);
-        }
-        providers
-    }
-
-    fn check_flows(&self, faults: &mut Vec<Fault>) -> HashMap<&'static str, AnyFlow> {
-        let mut flows = HashMap::new();
-        for flow in &self.flows {
-            let name = flow.plan.name;
-            let steps = flow.steps();
-            let mut seen = HashSet::new();
-            if let Some(twice) = steps.iter().find(|step| !seen.insert(**step)) {
-                let why = format!("two steps are named {twice:?}");
-                faults.push(Fault::FlowSteps { flow: name.to_owned(), why });
-            }
-            if steps.is_empty() {
-                let why = "it has no steps".to_owned();
-                faults.push(Fault::FlowSteps { flow: name.to_owned(), why });
-            }
-            if flows.insert(name, flow.clone()).is_some() {
-                faults.push(Fault::FlowTwice { flow: name.to_owned() });
-            }
-        }
-        flows
-    }
-
-    fn check_routes(&self, faults: &mut Vec<Fault>) {
-        let mut seen = HashSet::new();
-        for (route, _) in &self.routes {
-            if !seen.insert(route) {
-                faults.push(Fault::RouteTwice { route: route.to_string() });
-            }
-            if let Some(why) = route.fault() {
-                faults.push(Fault::Route { route: route.to_string(), why });
-            }
-        }
-    }
-
-    fn check_jobs(
-        &mut self,
-        carriers: Option<&Carriers>,
-        faults: &mut Vec<Fault>,
-    ) -> Vec<Arc<Scheduled>> {
-        let clock = carriers.map_or_else(SystemClock::shared, |found| found.coordinator.clock());
-        if let (Some(scheduler), Some(carriers)) = (&self.scheduler, carriers)
-            && scheduler.prefix() != carriers.store.prefix()
-        {
-            let (scheduler, store) = (scheduler.prefix(), carriers.store.prefix());
-            let (scheduler, store) = (scheduler.to_string(), store.to_string());
-            faults.push(Fault::SchedulerPrefix { scheduler, store });
-        }
-        let keeps = carriers.is_none_or(|carriers| carriers.store.supports(Feature::Tasks));
-        let (mut jobs, mut ids) = (Vec::new(), HashSet::new());
-        for (job, handler) in std::mem::take(&mut self.jobs) {
-            if let Some(id) = job.durable_id().map(str::to_owned) {
-                if !keeps {
-                    faults.push(Fault::JobNotDurable { job: job.to_string() });
-                }
-                if !ids.insert(id.clone()) {
-                    faults.push(Fault::JobTwice { id });
-                }
-            }
-            if let Some(schedule) = job.check(clock.wall_ms(), faults) {
-                jobs.push(Arc::new(Scheduled { job, schedule, handler }));
-            }
-        }
-        jobs
-    }
-
     /// Who coordinates and who stores; `None` where a fault says why not.
     fn carriers(&self, faults: &mut Vec<Fault>) -> Option<Carriers> {
         let carriers = match &self.coordination {
@@ -467,13 +437,13 @@ impl BotBuilder {
         let timeout = self.conversation_timeout.unwrap_or(Duration::MAX);
         for (option, given) in [
             ("turn_wait", coordination.turn_wait),
-            ("settle", coordination.step_timeout),
-            ("stop_within", coordination.stop_within),
+            ("step_timeout", coordination.step_timeout),
+            ("shutdown_timeout", coordination.stop_within),
             ("handover.ttl", ttl),
             ("conversation_timeout", timeout),
         ] {
             if given.is_zero() {
-                let allowed = "give it a time above zero";
+                let allowed = "use a duration greater than zero";
                 faults.push(Fault::Option { option, given: format!("{given:?}"), allowed });
             }
         }

@@ -18,8 +18,11 @@ use crate::content::{Content, Received};
 use crate::provider::{FileError, Gesture};
 use crate::types::{ChatKey, Fence, Message};
 
-/// One message under its chat's turn, lent to a hook or handler. Neither owned nor `Clone`; what outlives
-/// the turn uses a [`BotHandle`](super::handle::BotHandle).
+/// The context of a handler or hook. It provides the incoming message and methods to respond.
+///
+/// A `Ctx` is only borrowed for the chat's turn and cannot be cloned. For work that outlives the
+/// turn, use a [`BotHandle`](super::handle::BotHandle).
+#[doc(alias = "Context")]
 pub struct Ctx {
     scope: Arc<Scope>,
     // As the hooks leave it.
@@ -68,59 +71,73 @@ impl Ctx {
         self.entering.take()
     }
 
-    /// The message's text.
+    /// Returns the message's text.
     pub fn text(&self) -> &str {
         &self.message.text
     }
 
-    /// The user's language as the message tells it, a BCP 47 tag.
+    /// Returns the user's language as a BCP 47 tag, if the platform reports it.
+    #[doc(alias = "locale")]
     pub fn lang(&self) -> Option<&str> {
         self.message.lang.as_deref()
     }
 
-    /// From a hook: what everything after it takes for the text, the transcript of a voice message,
-    /// say.
+    /// Replaces the text seen by later hooks and by the handler or conversation. For example, a
+    /// hook can substitute the transcript of a voice message.
     pub fn set_text(&mut self, text: impl Into<String>) {
         self.change().text = text.into();
     }
 
-    /// From a hook: what everything after it takes for the user's language.
+    /// Replaces the language seen by later hooks and by the handler or conversation.
     pub fn set_lang(&mut self, lang: impl Into<String>) {
         self.change().lang = Some(lang.into());
     }
 
-    /// From a hook: what everything after it takes for the message's kind.
+    /// Replaces the message kind seen by later hooks and by the handler or conversation.
     pub fn set_kind(&mut self, kind: impl Into<String>) {
         self.change().kind = kind.into();
     }
 
-    /// What follows the command's name, blanks trimmed.
+    /// Returns the text after the command name, with surrounding whitespace trimmed.
     pub fn args(&self) -> &str {
         self.text().split_once(char::is_whitespace).map_or("", |(_, args)| args.trim())
     }
 
-    /// The message.
+    /// Returns the incoming message, including any changes made by hooks.
     pub fn message(&self) -> &Message {
         &self.message
     }
 
-    /// The chat.
+    /// Returns the key of the current chat.
     pub fn chat(&self) -> &ChatKey {
         self.scope.chat()
     }
 
-    /// The fence of this turn: hand it to resources that can refuse older ones.
+    /// Returns this turn's fencing token. Pass it to external systems that can reject writes with
+    /// an older token.
+    #[doc(alias = "fencing_token")]
     pub fn fence(&self) -> Fence {
         self.scope.fence()
     }
 
-    /// Whether this turn may still act. For long work; every call that acts asks by itself.
+    /// Returns an error if this replica has lost the chat's turn.
+    ///
+    /// Call it during long-running work. Methods such as [`reply`](Self::reply) make this check
+    /// themselves.
     pub fn check(&self) -> Result<(), ReplyError> {
         self.scope.check().map_err(|reason| self.scope.lost_reply(reason))
     }
 
-    /// Replies in this chat, in order: with a text, or any other [`Content`]. With durability it leaves
-    /// with the commit that ends the turn, or after 100 ms of a longer handler.
+    /// Sends text or other [`Content`] to the current chat. Replies are delivered in order.
+    ///
+    /// With durability, the reply is sent after the turn commits, or after 100 ms if the handler is
+    /// still running.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the turn was lost, or if the content is too large or unsupported by the platform.
+    /// See [`ReplyError`] for all causes.
+    #[doc(alias("send", "send_message", "say"))]
     pub async fn reply(&mut self, content: impl Into<Content>) -> Result<(), ReplyError> {
         let content = content.into();
         let id = format!("{}/{}/{}", self.scope.chat(), self.scope.origin(), self.sends);
@@ -128,8 +145,13 @@ impl Ctx {
         self.scope.send(id, content).await
     }
 
-    /// The file that this message holds, loaded from its platform; one that has more than so many bytes is
-    /// not read to its end.
+    /// Downloads the message's attachment from the platform.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::NoFile`] if the message has no attachment, and [`FileError::TooLarge`]
+    /// as soon as the download exceeds `bytes_max` bytes.
+    #[doc(alias("download", "attachment"))]
     pub async fn media(&self, bytes_max: u64) -> Result<Bytes, FileError> {
         match self.message.received() {
             Received::File(file) => self.services.load_file(self.chat(), &file, bytes_max).await,
@@ -137,27 +159,27 @@ impl Ctx {
         }
     }
 
-    /// Shows that the bot writes, for work that takes a while. Platforms that have no such thing show nothing.
+    /// Shows a typing indicator. Does nothing if the platform has none.
     pub async fn typing(&self) -> Result<(), ReplyError> {
         self.scope.gesture(Gesture::Typing).await
     }
 
-    /// Tells that the message was read, where the platform shows that.
+    /// Marks the message as read. Does nothing if the platform has no read receipts.
     pub async fn mark_read(&self) -> Result<(), ReplyError> {
         self.scope.gesture(Gesture::Read).await
     }
 
-    /// Puts an emoji to the message, where the platform has that.
+    /// Reacts to the message with an emoji. Does nothing if the platform has no reactions.
     pub async fn react(&self, emoji: &str) -> Result<(), ReplyError> {
         self.scope.gesture(Gesture::React(emoji.to_owned())).await
     }
 
-    /// A way to the bot that outlives this turn.
+    /// Returns a handle to the bot that remains usable after this turn.
     pub fn handle(&self) -> BotHandle {
         BotHandle { services: self.services.clone() }
     }
 
-    /// Says something in another chat. Said once, also where this message has to be handled again.
+    /// Sends a message to another chat. It is posted only once, even if the handler is retried.
     pub async fn post(
         &mut self,
         chat: &ChatKey,
@@ -168,7 +190,7 @@ impl Ctx {
         self.handle().post_as(id, chat, content.into()).await
     }
 
-    /// Says something in this chat at that time; see [`BotHandle::remind`].
+    /// Schedules a message to this chat for the time `at`. See [`BotHandle::remind`].
     pub async fn remind(
         &self,
         key: &str,
@@ -178,8 +200,12 @@ impl Ctx {
         self.scope.set_reminder(key, Some((at, content.into()))).await
     }
 
-    /// Enters a flow with this state; its first step runs, under the same turn, once the handler
-    /// has returned `Ok`.
+    /// Starts a flow with the given initial state. The first step runs in the same turn, after the
+    /// handler returns `Ok`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the flow is not registered, or if this handler has already entered a flow.
     pub async fn enter<S: State>(&mut self, flow: FlowId<S>, state: S) -> Result<(), EnterError> {
         if !self.services.flows.contains_key(flow.name()) {
             return Err(EnterError::UnknownFlow { flow: flow.name().to_owned() });
@@ -191,30 +217,37 @@ impl Ctx {
         Ok(())
     }
 
-    /// This user's state: the participant's in a group, else the chat's. Kept by the store, shared
-    /// by all replicas, one per user and type name is the bot's own business: use one type.
+    /// Returns the user's persistent state, which all replicas share.
+    ///
+    /// In a group chat, the state belongs to the participant. Each user has one stored value, so
+    /// use the same type `T` throughout the bot.
+    #[doc(alias = "session")]
     pub fn user<T: State + Default>(&mut self) -> UserState<'_, T> {
         UserState::new(self.scope.clone(), self.scope.chat())
     }
 
-    /// State that all chats share, by its name: free tables, a counter. Changed by compare-and-set.
+    /// Returns the state named `name`, which all chats share. Use it for data such as inventory or
+    /// counters. Updates use compare-and-set.
     ///
     /// ```no_run
     /// # async fn f(ctx: &mut botmesh::Ctx) -> botmesh::Result {
     /// let number = ctx.shared::<u64>("orders").update(|count| { *count += 1; *count }).await?;
     /// # Ok(()) }
     /// ```
+    #[doc(alias = "global")]
     pub fn shared<T: State + Default>(&self, name: &str) -> SharedState<T> {
         SharedState::new(self.scope.clone(), name)
     }
 
-    /// The last messages of this chat, the newest last and this one not among them; none where the bot does not
-    /// [remember](super::builder::BotBuilder::remember) them.
+    /// Returns the chat's recent messages, oldest first, excluding the current one. The list is
+    /// empty unless [`keep_history`](super::builder::BotBuilder::keep_history) is set.
     pub async fn history(&self) -> Result<Vec<PastMessage>, PeopleError> {
         self.handle().history(self.chat()).await
     }
 
-    /// A person takes this chat over, from the next message on; see [`BotHandle::hand_to_person`].
+    /// Hands the chat off to a human, starting with the next message. See
+    /// [`BotHandle::hand_to_person`].
+    #[doc(alias = "handoff")]
     pub async fn hand_to_person(&self) -> Result<(), PeopleError> {
         self.scope.give_to_person().await
     }

@@ -11,7 +11,8 @@ use crate::coordinator::{Coordinator, Sticky};
 /// See [`Coordination::shutdown_timeout`].
 pub(crate) const STOP_WITHIN: Duration = Duration::from_secs(8);
 
-/// How a bot shares its chats with its other replicas (guarantee A2).
+/// Options for running a bot on several replicas. Pass them to
+/// [`BotBuilder::coordination`](crate::BotBuilder::coordination).
 #[derive(Clone)]
 pub struct Coordination {
     pub(crate) coordinator: Arc<dyn Coordinator>,
@@ -42,7 +43,7 @@ impl fmt::Debug for Coordination {
 }
 
 impl Coordination {
-    /// Coordination by this coordinator, everything else as by default.
+    /// Creates the default options for `coordinator`.
     pub fn new(coordinator: impl Coordinator) -> Self {
         Self {
             coordinator: Arc::new(coordinator),
@@ -57,32 +58,38 @@ impl Coordination {
         }
     }
 
-    /// How the turn of a chat that no other replica wants stays with this one (default: it does, see
-    /// [`Sticky`]); `None` gives each message a turn of its own. Without durability a message that
-    /// finds its turn here costs no commit for it; with durability nothing stays held, and the
-    /// chat's messages go on under one fence (guarantee B10).
+    /// Sets how a replica retains a chat's turn between messages while no other replica needs it.
+    /// Defaults to [`Sticky::default`]. With `None`, each message acquires a new turn.
+    ///
+    /// Without durability, a retained turn saves a commit per message. With durability, the turn is
+    /// released, but consecutive messages of a chat reuse one fencing token.
     #[must_use]
     pub fn sticky(mut self, sticky: impl Into<Option<Sticky>>) -> Self {
         self.sticky = sticky.into();
         self
     }
 
-    /// What becomes of conversations whose chat goes to another replica (default: persistent flows
-    /// continue, the others are gone).
+    /// Sets what happens to a conversation when another replica takes over its chat. By default,
+    /// persistent flows resume and all others are dropped.
     #[must_use]
     pub fn handover(mut self, handover: Handover) -> Self {
         self.handover = handover;
         self
     }
 
-    /// How long a message waits for its chat's turn before an error tells (default 2 min).
+    /// Sets how long a message waits for its chat's turn before the bot reports an error. Defaults
+    /// to 2 minutes.
     #[must_use]
     pub fn turn_wait(mut self, turn_wait: Duration) -> Self {
         self.turn_wait = turn_wait;
         self
     }
 
-    /// The longest a step may run (default 1 min); a longer one is stopped and its turn released.
+    /// Sets the maximum run time of a step or handler. Defaults to 1 minute.
+    ///
+    /// If a step exceeds it, the step is canceled and its turn is released. Time spent waiting for
+    /// the user's answer does not count.
+    #[doc(alias = "settle")]
     #[must_use]
     pub fn step_timeout(mut self, timeout: Duration) -> Self {
         self.step_timeout = timeout;
@@ -95,8 +102,11 @@ impl Coordination {
         self.step_timeout(timeout)
     }
 
-    /// How long a stop waits for what runs (default 8 s: containers are given ten). What is left then is cut,
-    /// and another replica goes on with it.
+    /// Sets how long a graceful shutdown waits for running work. After that, the work is canceled
+    /// and another replica resumes it.
+    ///
+    /// Defaults to 8 seconds, which fits in the 10 seconds that Docker allows a container to stop.
+    #[doc(alias("stop_within", "grace_period"))]
     #[must_use]
     pub fn shutdown_timeout(mut self, timeout: Duration) -> Self {
         self.stop_within = timeout;
@@ -109,21 +119,23 @@ impl Coordination {
         self.shutdown_timeout(timeout)
     }
 
-    /// Who connects providers that allow one session only (default `Auto`).
+    /// Sets which replicas connect to each provider. Defaults to [`ProviderSession::Auto`].
     #[must_use]
     pub fn provider_session(mut self, provider_session: ProviderSession) -> Self {
         self.provider_session = provider_session;
         self
     }
 
-    /// How long an elected replica's transport may stay closed before it steps down (1 min).
+    /// Sets how long the replica that leads a provider can stay disconnected from the platform
+    /// before it steps down. Defaults to 1 minute.
     #[must_use]
     pub fn provider_down(mut self, provider_down: Duration) -> Self {
         self.provider_down = provider_down;
         self
     }
 
-    /// Whether messages are journaled (default: `On` where store and coordinator can).
+    /// Sets whether messages are journaled. Defaults to [`Durability::On`] if both the store and
+    /// the coordinator support it.
     #[must_use]
     pub fn durability(mut self, durability: Durability) -> Self {
         self.durability = Some(durability);

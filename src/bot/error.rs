@@ -1,5 +1,7 @@
 //! What goes wrong in a bot, typed by what its author can do about it.
 
+mod runtime;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,54 +10,57 @@ use crate::coordinator::error::{CoordinationError, LostReason};
 use crate::provider::SendError;
 use crate::store::{CommitError, StoreError};
 
-/// Any error: what handlers and steps may fail with.
+pub use runtime::RuntimeError;
+
+/// A boxed error. Handlers and steps can fail with any error type.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// What handlers and steps return; `?` takes any error.
+/// The result type of handlers and steps. The `?` operator converts any error into it.
 pub type Result<T = (), E = BoxError> = std::result::Result<T, E>;
 
-/// An error that events hand to several listeners.
+/// A reference-counted error that several event listeners can share.
 pub type SharedError = Arc<dyn std::error::Error + Send + Sync>;
 
-/// Why a reply was not taken.
+/// An error from sending a reply.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReplyError {
-    /// The turn is lost: another replica may answer this chat now.
-    #[error("the turn of {chat} is lost ({reason:?}); stop working on this message")]
+    /// This replica lost the chat's turn, and another replica may now be handling the chat.
+    #[error("the turn for {chat} was lost ({reason:?}); stop handling this message")]
     LeaseLost {
-        /// The chat.
+        /// The chat key.
         chat: String,
-        /// Why.
+        /// The reason that the turn was lost.
         reason: LostReason,
     },
-    /// No provider of this bot serves the channel.
+    /// The bot has no provider for the chat's channel.
     #[error("no provider named {channel:?}; add it with Bot::builder().provider(..)")]
     NoProvider {
-        /// The channel.
+        /// The channel, which is a provider's ID.
         channel: String,
     },
-    /// The text is longer than one row may be.
-    #[error("the reply has {bytes} bytes, at most {max} fit; split it or send a link")]
+    /// The reply exceeds the size limit for stored values.
+    #[error("the reply is {bytes} bytes, but the limit is {max}; split it or send a link")]
     TooLarge {
-        /// Its size.
+        /// The reply's size in bytes.
         bytes: usize,
-        /// The bound.
+        /// The limit in bytes.
         max: usize,
     },
-    /// The platform cannot show it.
+    /// The platform does not support the content.
     #[error(transparent)]
     Content(#[from] ContentError),
-    /// The provider did not send it (only without durability; with it the outbox sends later).
+    /// The provider failed to send the reply. This occurs only without durability; with it, the
+    /// outbox sends the reply later.
     #[error(transparent)]
     Provider(#[from] SendError),
-    /// The store did not take it (only without durability, for listed replies).
+    /// The reply or its attachment could not be written to the store.
     #[error(transparent)]
     Store(#[from] CommitError),
 }
 
 impl ReplyError {
-    /// Whether the same call may succeed later under the same turn.
+    /// Returns `true` if the same call may succeed later in this turn.
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Provider(SendError::RateLimited { .. } | SendError::Transport { .. }) => true,
@@ -65,49 +70,58 @@ impl ReplyError {
     }
 }
 
-/// Why a conversation's call failed. Once it was interrupted, every later call fails alike: the
-/// runtime records why it stopped and never asks the step's own error.
+/// An error from a [`Convo`](crate::Convo) method or a question.
+///
+/// Once a conversation is interrupted, every later call returns the same error. The runtime records
+/// the cause itself, so it does not matter which error the step returns.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConvoError {
-    /// The chat's turn is lost; another replica continues from the checkpoint.
-    #[error("the turn of {chat} is lost ({reason:?}); return, its new holder continues")]
+    /// This replica lost the chat's turn. The next holder resumes from the checkpoint.
+    #[error(
+        "the turn for {chat} was lost ({reason:?}); return from the step so that the next \
+         holder can resume"
+    )]
     LeaseLost {
-        /// The chat.
+        /// The chat key.
         chat: String,
-        /// Why.
+        /// The reason that the turn was lost.
         reason: LostReason,
     },
-    /// The user cancelled.
-    #[error("the conversation was cancelled")]
+    /// The user canceled the conversation. See [`Flow::cancel_on`](crate::Flow::cancel_on).
+    #[error("the user canceled the conversation")]
     Cancelled,
-    /// No answer came in time, or the user was silent for too long.
-    #[error("no answer came in time; the conversation is over")]
+    /// The user did not answer in time.
+    #[error("the conversation timed out waiting for an answer")]
     TimedOut,
-    /// So many answers were none. A step that returns this ends the conversation.
-    #[error("none of {attempts} answers would do; say something else, or return to end it")]
+    /// The user gave too many invalid answers. If the step returns this error, the conversation
+    /// ends.
+    #[error(
+        "no valid answer after {attempts} attempts; handle this error, or return it to end the \
+         conversation"
+    )]
     AttemptsExhausted {
-        /// How many.
+        /// The number of invalid answers.
         attempts: u32,
     },
-    /// A sleep that `settle` would cut, again and again.
+    /// A sleep is at least as long as the step timeout, so the step could never finish.
     #[error(
-        "a sleep of {asked:?} is not shorter than settle ({settle:?}), which would cut the step and \
-             run it again for ever; raise settle, or ask a question within that time"
+        "cannot sleep for {asked:?} because the step timeout is {settle:?}; increase \
+             step_timeout, or wait with Ask::timeout or a reminder"
     )]
     SleepTooLong {
-        /// How long it was to be.
+        /// The requested sleep duration.
         asked: Duration,
-        /// The bound.
+        /// The step timeout.
         settle: Duration,
     },
-    /// Something was said that could not be sent.
+    /// A message could not be sent.
     #[error(transparent)]
     Send(ReplyError),
 }
 
 impl ConvoError {
-    /// Whether the same call may succeed later.
+    /// Returns `true` if the same call may succeed later.
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Send(error) if error.is_retryable())
     }
@@ -122,266 +136,107 @@ impl From<ReplyError> for ConvoError {
     }
 }
 
-/// Why a conversation was not entered.
+/// An error from starting a flow.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum EnterError {
-    /// No such flow was registered.
+    /// The flow is not registered with this bot.
     #[error("this bot has no flow {flow:?}; add it with Bot::builder().flow(..)")]
     UnknownFlow {
-        /// Its name.
+        /// The flow's name.
         flow: String,
     },
-    /// The handler entered a flow already; a chat has one conversation at a time.
-    #[error("this handler has entered the flow {entered:?} already; a chat is in one at a time")]
+    /// The handler has already entered a flow. A chat can have only one conversation at a time.
+    #[error(
+        "this handler has already entered the flow {entered:?}; a chat can be in only one flow \
+         at a time"
+    )]
     AlreadyEntered {
-        /// The first one's name.
+        /// The name of the flow that was entered first.
         entered: String,
     },
-    /// The flow was registered with another state type under the same name.
-    #[error("the flow {flow:?} was registered with another state type; give each its own name")]
+    /// A flow with this name is registered with a different state type.
+    #[error(
+        "the flow {flow:?} is registered with a different state type; give each flow a unique \
+         name"
+    )]
     OtherState {
-        /// Its name.
+        /// The flow's name.
         flow: String,
     },
-    /// The state does not serialise.
-    #[error("the state of flow {flow:?} does not serialise: {why}")]
+    /// The flow's state could not be serialized or deserialized.
+    #[error("failed to serialize or deserialize the state of flow {flow:?}: {why}")]
     State {
-        /// Its name.
+        /// The flow's name.
         flow: String,
-        /// Why.
+        /// The serialization error.
         why: String,
     },
-    /// Some replicas run a version that would take it for a message of the user's.
+    /// Some nodes run a version that cannot start flows from a [`BotHandle`](super::BotHandle).
     #[error(
-        "a flow can be entered from outside once every node runs this version; upgrade the others"
+        "cannot enter a flow from a BotHandle until all nodes are upgraded; finish the \
+             upgrade"
     )]
     OldReplicas,
-    /// Only a journaling bot can be asked from outside.
+    /// Starting a flow from a [`BotHandle`](super::BotHandle) requires durability.
     #[error(
-        "entering a flow from outside needs durability; give the bot a store and a coordinator that journal"
+        "entering a flow from a BotHandle requires durability; use a store and a \
+             coordinator that support Durability::On"
     )]
     NotDurable,
-    /// The chat is none.
-    #[error("{chat}: {why}")]
+    /// The chat key or the request is invalid.
+    #[error("cannot enter a flow in chat {chat}: {why}")]
     Chat {
-        /// What was given.
+        /// The chat key that was passed.
         chat: String,
-        /// What is wrong.
+        /// The validation error.
         why: String,
     },
-    /// The group did not take it (from a [`super::handle::BotHandle`]).
+    /// The write to the store failed. Only [`BotHandle::enter`](super::BotHandle::enter) returns
+    /// this.
     #[error(transparent)]
     Store(#[from] CommitError),
 }
 
-/// Why a user's state, or one that chats share, was not read or written.
+/// An error from reading or updating user state or shared state.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum UserError {
-    /// Reading failed.
+    /// The state could not be read.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Writing failed.
+    /// The state could not be written.
     #[error(transparent)]
     Commit(#[from] CommitError),
-    /// The state does not serialise.
-    #[error("the state {user} does not serialise: {why}")]
+    /// The state could not be serialized.
+    #[error("failed to serialize the state {user}: {why}")]
     Unserialisable {
-        /// Whose.
+        /// The key of the state's row.
         user: String,
-        /// Why.
+        /// The serialization error.
         why: String,
     },
-    /// Others kept writing in between.
-    #[error("the state {user}: {tries} writes in a row were overtaken; try again")]
+    /// Every attempt to update the state conflicted with another writer.
+    #[error("failed to update the state {user} after {tries} write conflicts; retry later")]
     Contended {
-        /// Whose.
+        /// The key of the state's row.
         user: String,
-        /// How often it was tried.
+        /// The number of attempts.
         tries: u32,
     },
 }
 
-/// What follows a failure while a message is handled.
-const AGAIN: &str = "with durability the message is tried again, then becomes a dead letter";
-
-/// What the `Error` event reports: nothing here stops the bot.
-#[derive(Debug, Clone, thiserror::Error)]
-#[non_exhaustive]
-pub enum RuntimeError {
-    /// A turn, a session or a commit of the group did not come.
-    #[error(transparent)]
-    Coordination(#[from] CoordinationError),
-    /// A handler returned an error; with durability its message is tried again.
-    #[error("handler {route} failed for {chat} (attempt {attempt}): {source}; {AGAIN}")]
-    Handler {
-        /// The chat.
-        chat: String,
-        /// The handler's route.
-        route: String,
-        /// Which attempt, from 1.
-        attempt: u32,
-        /// What it returned.
-        source: SharedError,
-    },
-    /// A step returned an error; with durability its message is tried again.
-    #[error("step {step} of flow {flow} failed for {chat} (attempt {attempt}): {source}; {AGAIN}")]
-    Step {
-        /// The chat.
-        chat: String,
-        /// The flow.
-        flow: String,
-        /// The step.
-        step: String,
-        /// Which attempt, from 1.
-        attempt: u32,
-        /// What it returned.
-        source: SharedError,
-    },
-    /// A handler or a step panicked.
-    #[error("{place} panicked for {chat} (attempt {attempt}): {what}; {AGAIN}")]
-    Panicked {
-        /// The chat.
-        chat: String,
-        /// `handler …` or `step … of flow …`.
-        place: String,
-        /// Which attempt, from 1.
-        attempt: u32,
-        /// The panic's message.
-        what: String,
-    },
-    /// A journaled message does not decode.
-    #[error("message {id} of {chat} does not decode: {why}; it becomes a dead letter, look there")]
-    Message {
-        /// The chat.
-        chat: String,
-        /// The message's id.
-        id: String,
-        /// Why.
-        why: String,
-    },
-    /// Processes ended while they handled a message, as often as it may be tried.
-    #[error(
-        "message {id} of {chat} is given up: {times} processes ended while they handled it; it becomes \
-             a dead letter, look there"
-    )]
-    Interrupted {
-        /// The chat.
-        chat: String,
-        /// The message's id.
-        id: String,
-        /// How many.
-        times: u32,
-    },
-    /// The chat's data could not be read; the message is tried again.
-    #[error("{chat}: {source}; {AGAIN}")]
-    Store {
-        /// The chat.
-        chat: String,
-        /// Why.
-        source: StoreError,
-    },
-    /// What a turn did could not be written; the message is tried again.
-    #[error("{chat}: what its turn did is not written: {source}; {AGAIN}")]
-    Commit {
-        /// The chat.
-        chat: String,
-        /// Why.
-        source: CommitError,
-    },
-    /// A stored conversation could not continue; the bot's fallback decides.
-    #[error(
-        "{chat}: the conversation {flow} cannot continue: {why}; the fallback decides what follows"
-    )]
-    Checkpoint {
-        /// The chat.
-        chat: String,
-        /// The flow.
-        flow: String,
-        /// Why.
-        why: String,
-    },
-    /// A step or handler did not end at `settle` and blocks its thread. Its turn was taken from
-    /// it, and all it still tries is refused.
-    #[error(
-        "{chat}: what runs here did not stop after {settle:?}; it blocks its thread, so its turn \
-             was taken from it. Move blocking work to tokio::task::spawn_blocking"
-    )]
-    Blocked {
-        /// The chat.
-        chat: String,
-        /// `settle`.
-        settle: Duration,
-    },
-    /// A flow could not be entered.
-    #[error("{chat}: {source}; {AGAIN}")]
-    Enter {
-        /// The chat.
-        chat: String,
-        /// Why.
-        source: EnterError,
-    },
-    /// A reply could not be sent and will not be tried again.
-    #[error("reply {id} to {chat} was not sent: {source}; it is not tried again, the next one is")]
-    Send {
-        /// The chat.
-        chat: String,
-        /// The reply's id.
-        id: String,
-        /// Why.
-        source: ReplyError,
-    },
-    /// A reply cannot be sent before a person changes something.
-    #[error("reply {id} to {chat} waits: {source}; it keeps its place and is tried again")]
-    Unsent {
-        /// The chat.
-        chat: String,
-        /// The reply's id.
-        id: String,
-        /// Why, and what to change.
-        source: SendError,
-    },
-    /// A run of a job failed or panicked; a durable job's occurrence is run again by another replica.
-    #[error("job {job} failed (attempt {attempt}): {source}; it runs again, or at its next time")]
-    Job {
-        /// The job.
-        job: String,
-        /// Which attempt, from 1.
-        attempt: u32,
-        /// What it returned.
-        source: SharedError,
-    },
-    /// A part of what came in was not acceptable and was left out; the rest was handled.
-    #[error("provider {provider}: {at} was left out: {why}; what came with it was handled")]
-    Item {
-        /// The provider's id.
-        provider: String,
-        /// Where it stood.
-        at: String,
-        /// Why.
-        why: String,
-    },
-    /// A provider ended.
-    #[error("provider {provider} ended: {why}; it is started again in a few seconds")]
-    Provider {
-        /// Its id.
-        provider: String,
-        /// Why.
-        why: String,
-    },
-}
-
-/// What is wrong with how a bot was put together: every fault at once.
+/// The error returned by [`BotBuilder::build`](crate::BotBuilder::build). It lists every problem in
+/// the bot's configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BuildError {
-    /// Each fault, in the order of the builder's calls.
+    /// The problems that were found.
     pub faults: Vec<Fault>,
 }
 
 impl std::fmt::Display for BuildError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the bot cannot be built:")?;
+        write!(f, "failed to build the bot:")?;
         for fault in &self.faults {
             write!(f, "\n- {fault}")?;
         }
@@ -391,149 +246,163 @@ impl std::fmt::Display for BuildError {
 
 impl std::error::Error for BuildError {}
 
-/// One fault of a bot's construction.
+/// One problem in a bot's configuration. See [`BuildError`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Fault {
-    /// No provider.
-    #[error("it has no provider; add one with .provider(..)")]
+    /// The bot has no provider.
+    #[error("the bot has no provider; add one with .provider(..)")]
     NoProvider,
-    /// Two providers of one id.
-    #[error("two providers are named {id:?}; give each its own name")]
+    /// Two providers have the same ID.
+    #[error("two providers have the ID {id:?}; give each a unique ID")]
     ProviderTwice {
-        /// The id.
+        /// The duplicate ID.
         id: String,
     },
-    /// A provider's id is not usable as a channel.
+    /// A provider's ID is invalid.
     #[error("provider {id:?}: {why}")]
     ProviderName {
-        /// The id.
+        /// The invalid ID.
         id: String,
-        /// What is wrong.
+        /// The validation error.
         why: String,
     },
-    /// Two flows of one name.
-    #[error("two flows are named {flow:?}; give each its own name")]
+    /// Two flows have the same name.
+    #[error("two flows are named {flow:?}; give each a unique name")]
     FlowTwice {
-        /// The name.
+        /// The duplicate name.
         flow: String,
     },
-    /// A flow has no steps, or two of one name.
+    /// A flow has no steps, or has two steps with the same name.
     #[error("flow {flow:?}: {why}")]
     FlowSteps {
-        /// The name.
+        /// The flow's name.
         flow: String,
-        /// What is wrong.
+        /// The problem with the steps.
         why: String,
     },
-    /// Two handlers for exactly the same route.
-    #[error("two handlers for {route}; the second would never run")]
+    /// Two handlers have the same route.
+    #[error("two handlers are registered for {route}, so the second would never run; remove one")]
     RouteTwice {
-        /// The route.
+        /// A description of the route.
         route: String,
     },
-    /// A route that no message could take.
+    /// A route is invalid and can never match.
     #[error("route {route}: {why}")]
     Route {
-        /// The route.
+        /// A description of the route.
         route: String,
-        /// What is wrong.
+        /// The validation error.
         why: String,
     },
-    /// An option is out of its range.
+    /// An option's value is out of range.
     #[error("{option} is {given}; {allowed}")]
     Option {
-        /// Its name.
+        /// The option's name.
         option: &'static str,
-        /// What was given.
+        /// The invalid value.
         given: String,
-        /// What is allowed.
+        /// A description of the valid values.
         allowed: &'static str,
     },
-    /// Durability was asked for where it cannot be had.
+    /// Durability is enabled, but the store or coordinator does not support it.
     #[error(
-        "durability is on, but {lacking} cannot journal; use a store of a group, \
-             or Durability::Off"
+        "durability is on, but {lacking} does not support a journal; use a cluster's store \
+             and coordinator, or Durability::Off"
     )]
     NotDurable {
         /// `the store` or `the coordinator`.
         lacking: &'static str,
     },
-    /// The coordinator's store has to be given too.
-    #[error("coordination is on, but there is no store; give .store(..) the one they share")]
+    /// Coordination is enabled, but no store is set.
+    #[error("coordination requires a shared store; set one with .store(..)")]
     NoStore,
-    /// Coordinator and store have different prefixes.
-    #[error("the coordinator's prefix is {coordinator:?}, the store's {store:?}; use one")]
+    /// The coordinator and the store use different namespaces.
+    #[error(
+        "the coordinator's prefix is {coordinator:?}, but the store's is {store:?}; use the \
+         same prefix"
+    )]
     PrefixesDiffer {
-        /// The coordinator's.
+        /// The coordinator's prefix.
         coordinator: String,
-        /// The store's.
+        /// The store's prefix.
         store: String,
     },
-    /// A job's id cannot be one.
-    #[error("job id {id:?}: {why}")]
+    /// A job's ID is invalid.
+    #[error("invalid job ID {id:?}: {why}")]
     JobId {
-        /// The id.
+        /// The invalid ID.
         id: String,
-        /// What is wrong.
+        /// The validation error.
         why: String,
     },
-    /// Two jobs of one id.
-    #[error("two jobs have the id {id:?}; give each its own")]
+    /// Two jobs have the same ID.
+    #[error("two jobs have the ID {id:?}; give each a unique ID")]
     JobTwice {
-        /// The id.
+        /// The duplicate ID.
         id: String,
     },
-    /// A job's period or cron expression says nothing.
+    /// A job's period or cron expression is invalid.
     #[error("job {job}: {why}")]
     JobWhen {
-        /// The job.
+        /// A description of the job.
         job: String,
-        /// What is wrong.
+        /// The validation error.
         why: String,
     },
-    /// A job's zone does not exist.
-    #[error("job {job}: there is no zone {zone:?}; use an IANA name such as Europe/Berlin")]
+    /// A job's time zone is unknown.
+    #[error("job {job}: unknown time zone {zone:?}; use an IANA name such as Europe/Berlin")]
     JobZone {
-        /// The job.
+        /// A description of the job.
         job: String,
-        /// The zone.
+        /// The unknown time zone.
         zone: String,
     },
-    /// A job has no occurrence.
-    #[error("job {job} never comes: no instant fits the expression")]
+    /// A job's cron expression matches no future time.
+    #[error(
+        "job {job} would never run because no future time matches; correct the cron expression"
+    )]
     JobNever {
-        /// The job.
+        /// A description of the job.
         job: String,
     },
-    /// A job is to be durable, and the store keeps no tasks.
-    #[error("job {job} has an id, and this store keeps no tasks; use a store of a group")]
+    /// A job is durable, but the store does not support scheduled tasks.
+    #[error(
+        "job {job} has an ID, but the store does not support durable jobs; use a cluster's \
+         store, or remove the ID"
+    )]
     JobNotDurable {
-        /// The job.
+        /// A description of the job.
         job: String,
     },
-    /// The scheduler's coordinator is of another prefix.
-    #[error("the scheduler's prefix is {scheduler:?}, the store's {store:?}; use one")]
+    /// The scheduler and the store use different namespaces.
+    #[error(
+        "the scheduler's prefix is {scheduler:?}, but the store's is {store:?}; use the same \
+         prefix"
+    )]
     SchedulerPrefix {
-        /// The scheduler's.
+        /// The scheduler's prefix.
         scheduler: String,
-        /// The store's.
+        /// The store's prefix.
         store: String,
     },
-    /// A provider lists its replies in a store that keeps none.
-    #[error("provider {id:?} lists its replies in the store, and this store keeps none")]
+    /// A provider lists its replies in the store, but the store has no outbox.
+    #[error(
+        "provider {id:?} lists its replies in the store, but the store has no outbox; use a \
+         store that supports Feature::Durability"
+    )]
     NotListed {
-        /// The provider.
+        /// The provider's ID.
         id: String,
     },
 }
 
-/// Why a bot did not start or stop cleanly.
+/// An error from starting or stopping a bot.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum BotError {
-    /// It was started before.
-    #[error("the bot was started before; build another one")]
+    /// The bot was already started. A bot can start only once.
+    #[error("the bot was already started; build a new one to start again")]
     Started,
     /// The coordinator failed.
     #[error(transparent)]
@@ -544,5 +413,5 @@ pub enum BotError {
 pub(crate) fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
     let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
-    text.unwrap_or_else(|| "a panic without text".into())
+    text.unwrap_or_else(|| "panic without a message".into())
 }

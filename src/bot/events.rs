@@ -14,126 +14,132 @@ use crate::coordinator::error::LostReason;
 use crate::provider::Receipt;
 use crate::types::{ChatKey, Fence, Incarnation, TicketId, hidden};
 
-/// Why this replica does not lead.
+/// The reason that this replica is not the leader. See [`Event::Follower`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FollowReason {
-    /// Another replica leads, and this one waits.
+    /// This replica is waiting to acquire the leader lease.
     Waiting,
-    /// The lease was lost.
+    /// This replica lost the leader lease.
     Expired,
-    /// It stepped down on purpose.
+    /// This replica stepped down voluntarily.
     SteppedDown,
 }
 
-/// Something happened. The same facts are traced, with the same fields.
+/// An event reported by [`Bot::events`](crate::Bot::events). Each event is also logged through
+/// `tracing`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// This replica leads a transport or job.
+    /// This replica became the leader for a provider.
     Leader {
-        /// Its name, `provider:telegram`.
+        /// The name of the leader lease, such as `provider:telegram`.
         name: String,
-        /// The fence.
+        /// The lease's fencing token.
         fence: Fence,
     },
-    /// This replica stands by.
+    /// This replica is on standby for a provider.
     Follower {
-        /// The lead's name.
+        /// The name of the leader lease.
         name: String,
-        /// Why.
+        /// The reason that this replica is not the leader.
         reason: FollowReason,
     },
-    /// The right to act was lost.
+    /// This replica lost a turn, a leader lease or its session.
     LeaseLost {
-        /// The chat's canonical string, the lead's name, or `session`.
+        /// The chat key, the name of the leader lease, or `session`.
         key: String,
-        /// Why.
+        /// The reason that the lease was lost.
         reason: LostReason,
     },
-    /// A conversation changed hands.
+    /// This replica took over a stored conversation.
     Handover {
-        /// The chat's canonical string.
+        /// The chat key.
         key: String,
         /// The flow's or conversation's name.
         name: String,
-        /// What became of it.
+        /// Whether and how the conversation resumed.
         outcome: HandoverOutcome,
     },
-    /// Whether a reply arrived is unknown: its answer was lost, or its sender died over it. What
-    /// follows is up to [`OnUnknown`](super::options::OnUnknown).
+    /// A reply may or may not have been delivered, because the platform's response was lost or the
+    /// sending replica crashed. [`OnUnknown`](super::options::OnUnknown) determines whether the
+    /// reply is sent again.
     SendUnknown {
-        /// The chat's canonical string.
+        /// The chat key.
         key: String,
-        /// The reply's id.
+        /// The reply's ID.
         id: String,
     },
-    /// A reply is not sent again: each of its tries may have arrived, and none was answered.
+    /// A reply was abandoned because the outcome of every attempt to send it was unknown.
     SendGivenUp {
-        /// The chat's canonical string.
+        /// The chat key.
         key: String,
-        /// The reply's id.
+        /// The reply's ID.
         id: String,
-        /// How often it was sent.
+        /// The number of attempts.
         tries: u32,
     },
-    /// A reply will not be sent by itself: its platform refused it, or could not be reached for a day. It is
-    /// kept for 30 days; see [`BotHandle::undelivered`](super::handle::BotHandle::undelivered).
+    /// A reply will not be retried automatically, for example because the platform rejected it or
+    /// was unreachable for a day. It is stored for 30 days; see
+    /// [`BotHandle::undelivered`](super::handle::BotHandle::undelivered).
     Undelivered {
-        /// The chat's canonical string.
+        /// The chat key.
         key: String,
-        /// The reply's id.
+        /// The reply's ID.
         id: String,
-        /// Why.
+        /// The error from the last attempt.
         why: String,
     },
-    /// A message was given up after its last attempt.
+    /// A message was dead-lettered after its last attempt.
     DeadLetter {
-        /// The chat's canonical string.
+        /// The chat key.
         key: String,
-        /// The ticket it had.
+        /// The ticket to pass to
+        /// [`StoreExt::retry_dead_letter`](crate::store::StoreExt::retry_dead_letter).
         ticket: TicketId,
-        /// The message's id.
+        /// The message's ID.
         id: String,
     },
-    /// Another live process runs under this replica id.
+    /// Another live process uses this replica's ID.
     ReplicaIdShared {
-        /// The other one.
+        /// The other process's session.
         other: Incarnation,
     },
-    /// An occurrence of a job was given up after its last attempt; its next one comes in time.
+    /// An occurrence of a job was abandoned after its last attempt. Later occurrences run as
+    /// scheduled.
     JobGivenUp {
-        /// The job's id.
+        /// The job's ID.
         id: String,
-        /// The instant it was due, ms since the Unix epoch.
+        /// The scheduled time, in milliseconds since the Unix epoch.
         due_ms: u64,
-        /// How often it was run.
+        /// The number of attempts.
         attempts: u32,
     },
-    /// A flow was to be entered from outside, and the chat was in a conversation: that goes on.
+    /// [`BotHandle::enter`](super::BotHandle::enter) did not start its flow because the chat is
+    /// already in a conversation.
     NotEntered {
-        /// The chat's canonical string.
+        /// The chat key.
         key: String,
         /// The flow's name.
         flow: String,
     },
-    /// A reply came further: sent, delivered, read. Each step is told of once, by one replica, and
-    /// none after a later one.
+    /// The platform reported that a reply was sent, delivered or read. One replica reports each
+    /// status once, and never after a later status.
     Receipt {
-        /// Of which reply, and how far it came.
+        /// The reply and its new status.
         receipt: Receipt,
     },
-    /// A chat goes on under another id, as its provider says.
+    /// A provider reported that a chat's ID changed.
     ChatMoved {
-        /// Its key until now.
+        /// The chat's old key.
         from: ChatKey,
-        /// Its key from now on.
+        /// The chat's new key.
         to: ChatKey,
     },
-    /// Something failed; the bot goes on.
+    /// An error occurred. The bot keeps running.
     Error {
-        /// The chat's canonical string, where there is one.
+        /// The chat key, if the error concerns a chat.
         key: Option<String>,
-        /// What.
+        /// The error that occurred.
         error: Arc<RuntimeError>,
     },
 }
@@ -170,14 +176,14 @@ impl Emitter {
 /// Traces an event. Chats are named by [`hidden`]; the line at `debug` says which that is.
 fn trace(event: &Event) {
     let shown = |key: &str| {
-        tracing::debug!(%key, shown = %hidden(key), "a chat in the next line");
+        tracing::debug!(%key, shown = %hidden(key), "chat key for the hash in the next log line");
         hidden(key)
     };
     // A reply's id begins with its chat.
     let id_of = |id: &str, key: &str| id.replace(key, &hidden(key));
     match event {
-        Event::Leader { name, fence } => tracing::info!(%name, %fence, "leads"),
-        Event::Follower { name, reason } => tracing::info!(%name, ?reason, "stands by"),
+        Event::Leader { name, fence } => tracing::info!(%name, %fence, "became leader"),
+        Event::Follower { name, reason } => tracing::info!(%name, ?reason, "on standby"),
         Event::LeaseLost { key, reason } => {
             let named = ["session", "provider:", "job:", "broadcast:"];
             let plain = named.iter().any(|name| key.starts_with(name));
@@ -189,36 +195,36 @@ fn trace(event: &Event) {
         }
         Event::SendUnknown { key, id } => {
             let id = id_of(id, key);
-            tracing::warn!(key = %shown(key), %id, "whether a reply arrived is unknown");
+            tracing::warn!(key = %shown(key), %id, "reply delivery outcome is unknown");
         }
         Event::SendGivenUp { key, id, tries } => {
             let id = id_of(id, key);
             tracing::error!(
-                key = %shown(key), %id, tries, "reply given up; whether it arrived is unknown"
+                key = %shown(key), %id, tries, "reply abandoned; its delivery outcome is unknown"
             );
         }
         Event::Undelivered { key, id, why } => {
             let (id, why) = (id_of(id, key), id_of(why, key));
-            tracing::error!(key = %shown(key), %id, %why, "a reply is kept, and not sent again by itself");
+            tracing::error!(key = %shown(key), %id, %why, "reply stored as undelivered; it will not be retried automatically");
         }
         Event::DeadLetter { key, ticket, id } => {
-            tracing::error!(key = %shown(key), %ticket, %id, "message given up");
+            tracing::error!(key = %shown(key), %ticket, %id, "message dead-lettered");
         }
         Event::ReplicaIdShared { other } => {
-            tracing::error!(%other, "another live process runs under this replica id");
+            tracing::error!(%other, "another live process uses this replica ID; give each replica a unique ID");
         }
         Event::JobGivenUp { id, due_ms, attempts } => {
-            tracing::error!(job = %id, due_ms, attempts, "occurrence of a job given up");
+            tracing::error!(job = %id, due_ms, attempts, "job occurrence abandoned after its last attempt");
         }
         Event::NotEntered { key, flow } => {
-            tracing::warn!(key = %shown(key), %flow, "not entered: the chat is in a conversation");
+            tracing::warn!(key = %shown(key), %flow, "flow not entered: the chat is already in a conversation");
         }
         Event::Receipt { receipt } => tracing::debug!(
             chat = %receipt.chat, sent = %receipt.sent, state = ?receipt.state, "receipt"
         ),
         Event::ChatMoved { from, to } => {
             let (from, to) = (shown(&from.to_string()), shown(&to.to_string()));
-            tracing::info!(%from, %to, "chat has another id");
+            tracing::info!(%from, %to, "chat ID changed");
         }
         Event::Error { key: Some(key), error } => {
             let error = id_of(&error.to_string(), key);
@@ -228,8 +234,10 @@ fn trace(event: &Event) {
     }
 }
 
-/// A bot's events from the moment of the call on. A listener that falls 1,024 behind misses the
-/// oldest (a trace says so).
+/// A stream of a bot's events. Created by [`Bot::events`](crate::Bot::events).
+///
+/// A listener that falls more than 1,024 events behind misses the oldest ones, and a warning is
+/// logged.
 #[derive(Debug)]
 pub struct Events {
     stream: BroadcastStream<Event>,
@@ -242,7 +250,9 @@ impl Stream for Events {
         loop {
             match Pin::new(&mut self.stream).poll_next(cx) {
                 Poll::Ready(Some(Ok(event))) => return Poll::Ready(Some(event)),
-                Poll::Ready(Some(Err(missed))) => tracing::warn!(%missed, "a listener lags"),
+                Poll::Ready(Some(Err(missed))) => {
+                    tracing::warn!(%missed, "an event listener fell behind and missed events")
+                }
                 Poll::Ready(None) => return Poll::Ready(None),
                 Poll::Pending => return Poll::Pending,
             }
@@ -251,39 +261,40 @@ impl Stream for Events {
 }
 
 impl Events {
-    /// The next event; `None` once the bot is gone.
+    /// Waits for the next event. Returns `None` once the bot has been dropped.
     pub async fn next(&mut self) -> Option<Event> {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 }
 
-/// Why a conversation cannot continue.
+/// The reason that a conversation cannot be resumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Interruption {
-    /// Its flow has changed: the step is gone, the fingerprint or version is another, or the bot
-    /// has no such flow.
+    /// The flow changed: the flow or step no longer exists, or its fingerprint or version differs.
     Changed,
-    /// What is stored does not decode, and nothing migrates it.
+    /// The stored state could not be deserialized or migrated.
     Undecodable,
-    /// It was never stored: a conversation of one piece, or a flow that is not forwarded.
+    /// The conversation was not stored, because it is a single function or a flow that is neither
+    /// persistent nor forwarded.
     NotForwarded,
-    /// Its state does not serialise.
+    /// The conversation's state could not be serialized.
     Unserialisable,
 }
 
-/// What became of a conversation whose chat came from another replica, or from an earlier life.
+/// The result of taking over a conversation from another replica or from before a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum HandoverOutcome {
-    /// It went on at its question, or with the answer that was kept; nothing was asked again.
+    /// The conversation resumed at its question, or with its stored answer. No question was
+    /// repeated.
     Continued,
-    /// Its step ran again from its start.
+    /// The current step ran again from its start.
     Restarted,
-    /// It is gone; the message was routed as a new one.
+    /// The conversation was dropped, and the message was routed as a new one.
     Dropped(Interruption),
-    /// The user was told, and the message is consumed.
+    /// The user was notified of the interruption, and the message was consumed.
     Notified(Interruption),
-    /// It began anew with its initial state.
+    /// The conversation restarted with its initial state.
     Reentered(Interruption),
-    /// The bot's own function took the message.
+    /// A custom [`Fallback`](super::Fallback) function consumed the message.
     Handled(Interruption),
 }

@@ -20,7 +20,10 @@ use crate::store::{
 };
 use crate::types::ChatKey;
 
-/// A way to a bot from outside its handlers. Cheap to clone.
+/// A handle for using a bot from outside its handlers, such as from a background task or an HTTP
+/// route. Cheap to clone.
+///
+/// Get one from [`Bot::handle`](crate::Bot::handle) or [`Ctx::handle`](crate::Ctx::handle).
 #[derive(Clone)]
 pub struct BotHandle {
     pub(crate) services: Arc<Services>,
@@ -32,21 +35,23 @@ impl fmt::Debug for BotHandle {
     }
 }
 
-/// Why something was not posted.
+/// An error from posting a message, setting a reminder or starting a broadcast.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum PostError {
-    /// The chat or the text is not acceptable.
+    /// The chat key or the message is invalid.
     #[error(transparent)]
     Invalid(DeliverError),
-    /// The platform cannot show it.
+    /// The platform does not support the content.
     #[error(transparent)]
     Content(#[from] ContentError),
-    /// The group did not take it.
+    /// The write to the store failed, or its outcome is unknown.
     #[error(transparent)]
     Commit(#[from] CommitError),
-    /// Only a journaling bot can post.
-    #[error("posting needs durability; give the bot a store and a coordinator that journal")]
+    /// The bot does not have durability enabled.
+    #[error(
+        "posting requires durability; use a store and a coordinator that support Durability::On"
+    )]
     NotDurable,
 }
 
@@ -77,19 +82,31 @@ impl Rows for Services {
 }
 
 impl BotHandle {
-    /// State that all chats share, by its name. See [`Ctx::shared`](super::context::Ctx::shared).
+    /// Returns the state named `name`, which all chats share. See
+    /// [`Ctx::shared`](super::context::Ctx::shared).
     pub fn shared<T: State + Default>(&self, name: &str) -> SharedState<T> {
         SharedState::new(self.services.clone(), name)
     }
 
-    /// Says something in a chat, a text or any other [`Content`], under the chat's turn, from whichever
-    /// replica gets it. Journaled: once this returned, it is said, though this process ends.
+    /// Sends text or other [`Content`] to a chat.
+    ///
+    /// The call returns once the message is journaled. A replica then sends it during the chat's
+    /// turn, even if this process exits. If you might retry the call, use
+    /// [`post_once`](Self::post_once).
+    ///
+    /// # Errors
+    ///
+    /// Fails if durability is off, the chat key or content is invalid, or the write fails.
+    #[doc(alias("send", "send_message", "notify"))]
     pub async fn post(&self, chat: &ChatKey, content: impl Into<Content>) -> Result<(), PostError> {
         self.post_as(format!("post-{}", crate::env::uuid()), chat, content.into()).await
     }
 
-    /// As [`BotHandle::post`], under a key of the caller's: however often it is repeated, in the chat it
-    /// is said once. Keys are known for as long as the ids of messages, a week unless set otherwise.
+    /// Like [`post`](Self::post), but with an idempotency key: repeated calls with the same `key`
+    /// and chat post one message.
+    ///
+    /// Keys are retained as long as message IDs, which is one week by default.
+    #[doc(alias("idempotency", "idempotent"))]
     pub async fn post_once(
         &self,
         key: &str,
@@ -99,8 +116,7 @@ impl BotHandle {
         self.post_as(format!("once-{key}"), chat, content.into()).await
     }
 
-    /// A chat goes on under another key: everything kept of it moves, in one commit (guarantee B2). See
-    /// [`Store::rekey`](crate::store::Store::rekey).
+    /// Moves a chat's data to a new key. See [`Store::rekey`](crate::store::Store::rekey).
     pub async fn rekey(
         &self,
         from: &ChatKey,
@@ -110,9 +126,11 @@ impl BotHandle {
         self.services.rekey(from, to, taken).await
     }
 
-    /// Begins a flow in a chat, also with somebody who has not written: the chat's next message is the answer to
-    /// its first question. Where the chat is in a conversation, that goes on, and the event
-    /// [`NotEntered`](super::events::Event::NotEntered) tells of it.
+    /// Starts a flow in a chat, even if the user has never written to the bot. The chat's next
+    /// message answers the flow's first question.
+    ///
+    /// If the chat is already in a conversation, that conversation continues and the bot emits
+    /// [`NotEntered`](super::events::Event::NotEntered).
     pub async fn enter<S: State>(
         &self,
         chat: &ChatKey,
@@ -142,8 +160,12 @@ impl BotHandle {
         Ok(())
     }
 
-    /// Says something in a chat at this time, or as soon after it as a replica is there. The key is yours: the
-    /// same one again moves the reminder and changes what it says. A file of your own is kept for 30 days.
+    /// Schedules a message for the time `at`. If no replica is running then, the message is sent as
+    /// soon as one starts.
+    ///
+    /// You choose the `key`. Reusing a key replaces that reminder's time and content. An uploaded
+    /// attachment is retained for at most 30 days.
+    #[doc(alias("delay", "schedule"))]
     pub async fn remind(
         &self,
         key: &str,
@@ -156,21 +178,24 @@ impl BotHandle {
         reminders::set(self, Authority::Nobody, key, reminder).await.map(drop)
     }
 
-    /// Takes a reminder back; whether there was one that had not been said.
+    /// Cancels a reminder. Returns `true` if a reminder with this key was still pending.
     pub async fn cancel_reminder(&self, key: &str) -> Result<bool, PostError> {
         reminders::set(self, Authority::Nobody, key, None).await
     }
 
-    /// Says something in many chats, to each once, at a pace. It goes on by itself, also when this process
-    /// ends; the same key again is the same broadcast.
+    /// Posts the same content once to each chat, at a limited rate.
+    ///
+    /// The broadcast runs in the background and continues on another replica if this process exits.
+    /// `key` is an idempotency key: a second call with the same key does nothing.
     ///
     /// ```no_run
     /// # use botmesh::types::ChatKey;
     /// # async fn f(bot: botmesh::bot::BotHandle, guests: Vec<ChatKey>) -> botmesh::Result {
     /// bot.broadcast("opening-2027", guests, "We open on Monday.").per_second(10).await?;
-    /// let far = bot.broadcast_progress("opening-2027").await?;
+    /// let progress = bot.broadcast_progress("opening-2027").await?;
     /// # Ok(()) }
     /// ```
+    #[doc(alias = "bulk")]
     pub fn broadcast(
         &self,
         key: &str,
@@ -180,7 +205,8 @@ impl BotHandle {
         Broadcast::new(self.clone(), key, chats, content.into())
     }
 
-    /// How far a broadcast is; `None` where none of that key began within 30 days.
+    /// Returns a broadcast's progress, or `None` if no broadcast with this key started in the last
+    /// 30 days.
     pub async fn broadcast_progress(&self, key: &str) -> Result<Option<Progress>, PostError> {
         broadcast::progress(self, key).await
     }

@@ -5,11 +5,13 @@ use std::pin::Pin;
 use super::context::Ctx;
 use super::error::Result;
 
-/// The code of a handler, as a bound: an async function or closure of `&mut Ctx` whose future is
-/// `Send`. Implemented for all of them; nobody names it. See
-/// [`Script`](super::conversation::script::Script) for why it stands beside `AsyncFnOnce`.
+/// The trait bound for message handlers.
+///
+/// It is implemented for async functions and closures that take `&mut Ctx` and return a `Send`
+/// future, so you do not need to implement it. See [`Script`](super::conversation::script::Script)
+/// for why it exists.
 pub trait Handler<'a>: Send + Sync + 'static {
-    /// What it returns.
+    /// The future that the handler returns.
     type Fut: Future<Output = Result> + Send + 'a;
 
     /// Handles one message.

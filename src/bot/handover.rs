@@ -16,40 +16,46 @@ use super::context::Ctx;
 use super::error::Result;
 use super::events::Interruption;
 
-/// Which flows are checkpointed besides the persistent ones.
+/// Whether flows that are not [persistent](crate::Flow::persistent) are also checkpointed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Flows {
-    /// None: they live in the memory of the replica that runs them.
+    /// They are not checkpointed, and exist only in the memory of the replica that runs them. This
+    /// is the default.
     #[default]
     Keep,
-    /// All whose state serialises, for as long as [`Handover::ttl`]. Upgrade every replica before
-    /// turning it on.
+    /// They are checkpointed for [`Handover::ttl`] if their state can be serialized. Upgrade every
+    /// replica before you enable this.
     Forward,
 }
 
-/// How conversations change hands. Give it to [`Coordination::handover`](super::coordination::Coordination).
+/// Options for moving conversations between replicas. Pass them to
+/// [`Coordination::handover`](super::Coordination::handover).
 ///
 /// ```
 /// use botmesh::bot::{Fallback, Flows, Handover};
 /// let handover = Handover {
-///     flows: Flows::Forward,     // flows without .persistent() continue too
-///     fallback: Fallback::Notify, // the rest: tell the user
+///     flows: Flows::Forward,      // also resume flows without .persistent()
+///     fallback: Fallback::Notify, // notify the user if a flow cannot resume
 ///     ..Handover::default()
 /// };
 /// ```
+#[doc(alias = "failover")]
 #[derive(Clone, Debug)]
 pub struct Handover {
-    /// Which flows are checkpointed besides the persistent ones.
+    /// Whether flows that are not persistent are also checkpointed.
     pub flows: Flows,
-    /// What becomes of a conversation that cannot continue.
+    /// The action to take if a conversation cannot be resumed.
     pub fallback: Fallback,
-    /// How long a forwarded flow's checkpoint lives after its last write; `None` = as long as the
-    /// conversation's timeout, else 5 minutes. Never shorter than the wait it was written in.
+    /// How long a forwarded flow's checkpoint is retained after its last write.
+    ///
+    /// With `None`, this is the conversation's timeout, or 5 minutes if it has none. A checkpoint
+    /// never expires before its current question times out.
     pub ttl: Option<Duration>,
-    /// What [`Fallback::Notify`] says; `None` = a text in the user's language.
+    /// The message that [`Fallback::Notify`] sends. With `None`, it sends a built-in message in the
+    /// user's language.
     pub notify_message: Option<String>,
-    /// Without durability, the largest answer that is kept inside a checkpoint while its step goes
-    /// on, in bytes. A larger one is asked for again.
+    /// The size in bytes of the largest answer that a checkpoint stores while its step runs.
+    /// Defaults to 16 KiB. Without durability, a larger answer is requested again after a handover.
     pub max_answer_bytes: usize,
 }
 
@@ -93,50 +99,51 @@ fn interrupted_in(lang: Option<&str>) -> &'static str {
     }
 }
 
-/// What the fallback is told.
+/// A conversation that cannot be resumed, as passed to a [`Fallback::function`].
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Interrupted {
-    /// The flow's or conversation's name; `?` where what is stored does not say.
+    /// The flow's name, or `?` if the stored data is unreadable.
     pub name: String,
-    /// Why it cannot continue.
+    /// The reason that the conversation cannot be resumed.
     pub reason: Interruption,
-    /// The step it was in, where that is known.
+    /// The current step, if known.
     pub step: Option<String>,
-    /// The state at the entry of that step, where it was stored.
+    /// The state at the start of that step, if it was stored.
     pub state: Option<Value>,
-    /// The state the conversation began with, where it was stored.
+    /// The conversation's initial state, if it was stored.
     pub initial: Option<Value>,
 }
 
-/// What becomes of a conversation that cannot continue. The message that wakes it is either
-/// consumed or routed as a new one.
+/// The action to take when a message arrives for a conversation that cannot be resumed.
 #[derive(Clone, Debug, Default)]
 pub enum Fallback {
-    /// Nothing; the message is routed.
+    /// Drops the conversation and routes the message as a new one. This is the default.
     #[default]
     Drop,
-    /// The user is told; the message is consumed.
+    /// Notifies the user of the interruption and consumes the message.
     Notify,
-    /// It is entered again from its beginning, with its initial state: what ran before its first
-    /// wait runs again. The message is consumed.
+    /// Restarts the conversation with its initial state and consumes the message. The code before
+    /// the first question runs again.
     Restart,
-    /// The bot's own; see [`Fallback::function`].
+    /// Calls a custom function. See [`Fallback::function`].
     Function(Migration),
 }
 
 impl Fallback {
-    /// A function of the bot's own: `true` = it consumed the message, `false` = the message is
-    /// routed. What it enters begins, and consumes the message.
+    /// Creates a fallback that calls `function`.
+    ///
+    /// Return `true` to consume the message, or `false` to route it as a new one. If the function
+    /// enters a flow, that flow starts and the message is consumed.
     ///
     /// ```
     /// use botmesh::bot::{Ctx, Fallback, Interrupted, Result};
     ///
-    /// async fn apologise(lost: Interrupted, ctx: &mut Ctx) -> Result<bool> {
+    /// async fn apologize(lost: Interrupted, ctx: &mut Ctx) -> Result<bool> {
     ///     ctx.reply(format!("Sorry, {} has to start again.", lost.name)).await?;
     ///     Ok(true)
     /// }
-    /// let fallback = Fallback::function(apologise);
+    /// let fallback = Fallback::function(apologize);
     /// ```
     pub fn function<F>(function: F) -> Self
     where
@@ -146,12 +153,13 @@ impl Fallback {
     }
 }
 
-/// The code of a fallback, as a bound; see [`Script`](super::conversation::script::Script). Nobody names it.
+/// The trait bound for the function passed to [`Fallback::function`]. You do not need to implement
+/// it. See [`Script`](super::conversation::script::Script) for why it exists.
 pub trait FallbackFn<'a>: Send + Sync + 'static {
-    /// What it returns.
+    /// The future that the function returns.
     type Fut: Future<Output = Result<bool>> + Send + 'a;
 
-    /// Decides about one conversation.
+    /// Handles one interrupted conversation.
     fn run(self, lost: Interrupted, ctx: &'a mut Ctx) -> Self::Fut;
 }
 
@@ -167,7 +175,7 @@ where
     }
 }
 
-/// A bot's own fallback, its type forgotten.
+/// A type-erased fallback function. Created by [`Fallback::function`].
 #[derive(Clone)]
 pub struct Migration(Arc<dyn AnyFallback>);
 

@@ -5,12 +5,12 @@ use std::pin::Pin;
 use super::context::Ctx;
 use super::error::Result;
 
-/// What becomes of a message after a hook.
+/// The result of a hook. Return [`Pass::Continue`] or [`Pass::Stop`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pass {
-    /// It goes on, to the next hook, the conversation or the handler.
+    /// Passes the message on. Prefer the equivalent [`Pass::Continue`].
     On,
-    /// It ends here. A conversation that waits goes on waiting.
+    /// Stops processing the message. A conversation that is waiting for an answer keeps waiting.
     Stop,
 }
 
@@ -20,13 +20,16 @@ impl Pass {
     pub const Continue: Self = Self::On;
 }
 
-/// The code of a hook, as a bound: an async function or closure of `&mut Ctx`. See
-/// [`Script`](super::conversation::script::Script). Nobody names it.
+/// The trait bound for hooks passed to
+/// [`BotBuilder::before_message`](crate::BotBuilder::before_message).
+///
+/// It is implemented for async functions and closures that take `&mut Ctx`, so you do not need to
+/// implement it. See [`Script`](super::conversation::script::Script) for why it exists.
 pub trait Hook<'a>: Send + Sync + 'static {
-    /// What it returns.
+    /// The future that the hook returns.
     type Fut: Future<Output = Result<Pass>> + Send + 'a;
 
-    /// Looks at one message.
+    /// Runs the hook on one message.
     fn run(self, ctx: &'a mut Ctx) -> Self::Fut;
 }
 

@@ -11,32 +11,32 @@ use parking_lot::Mutex;
 use super::events::Event;
 use crate::coordinator::error::LostReason;
 
-/// One counter.
+/// The value of one counter. See [`Bot::figures`](crate::Bot::figures).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Metric {
-    /// What is counted: `lease_lost`.
+    /// The counter's name, such as `lease_lost`.
     pub name: &'static str,
-    /// In words.
+    /// A description of the counter.
     pub help: &'static str,
-    /// What tells its lines apart, (name, value), where there are several: (`reason`, `expired`).
+    /// The label name and value, such as `("reason", "expired")`, if the counter has a label.
     pub label: Option<(&'static str, String)>,
-    /// How often it happened.
+    /// The count since the bot was built.
     pub value: u64,
 }
 
 /// Name, label, words.
 const FAMILIES: [(&str, Option<&str>, &str); 11] = [
-    ("dead_letters", None, "Messages given up after their last attempt"),
-    ("duplicates", Some("body"), "Messages whose id was seen before, by whether the body was, too"),
+    ("dead_letters", None, "Messages dead-lettered after their last attempt"),
+    ("duplicates", Some("body"), "Duplicate messages received, by whether the body matched"),
     ("errors", None, "Errors reported"),
-    ("handovers", Some("outcome"), "Conversations that changed hands, by what became of them"),
-    ("jobs_given_up", None, "Occurrences of jobs given up after their last attempt"),
-    ("lease_lost", Some("reason"), "Rights to act lost, by reason"),
-    ("replica_id_shared", None, "Other live processes found under this replica id"),
-    ("sends_given_up", None, "Replies given up after sends that may each have arrived"),
-    ("sends_unknown", None, "Replies of which it is unknown whether they arrived"),
-    ("undelivered", None, "Replies kept because their platform did not take them"),
-    ("unknown_events", Some("provider"), "Events of a kind that nobody handles, by provider"),
+    ("handovers", Some("outcome"), "Conversation handovers between replicas, by outcome"),
+    ("jobs_given_up", None, "Job occurrences abandoned after their last attempt"),
+    ("lease_lost", Some("reason"), "Leases lost, by reason"),
+    ("replica_id_shared", None, "Other live processes detected with this replica's ID"),
+    ("sends_given_up", None, "Replies abandoned after repeated sends with an unknown outcome"),
+    ("sends_unknown", None, "Sends with an unknown delivery outcome"),
+    ("undelivered", None, "Replies stored because they could not be delivered"),
+    ("unknown_events", Some("provider"), "Provider events of an unsupported kind, by provider"),
 ];
 
 /// See the module.

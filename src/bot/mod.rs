@@ -1,37 +1,43 @@
-//! The runtime a bot author meets.
+//! Handlers, conversations, scheduled jobs and the bot that runs them.
 //!
-//! Handlers answer messages; flows hold dialogues. Both are async functions that are *lent* what
-//! they act with, `&mut Ctx` and `&mut Convo<S>`, for as long as their chat's turn lasts; so nothing
-//! they started can answer a chat that meanwhile belongs to another replica.
+//! A *handler* responds to one message. A *flow* is a conversation that spans several messages and
+//! is divided into *steps*. Both are async functions. A *hook* is middleware that runs before
+//! either of them.
 //!
-//! A whole bot, which asks two questions and greets:
+//! # Example
+//!
+//! This bot books a table. It has a hook, two handlers and a flow with two questions.
 //!
 //! ```
-//! use botmesh::bot::{Bot, Convo, Flow, FlowId, Next, Result, Route};
+//! use botmesh::bot::{Bot, Convo, Flow, FlowId, Next, Pass, Result, Route};
 //! use botmesh::provider::webchat::Webchat;
 //! use botmesh::steps;
 //! use serde::{Deserialize, Serialize};
 //!
-//! // What the flow keeps between its questions. It is stored, so it is plain data.
+//! // The flow's state. It is stored between steps, so it must be serializable.
 //! #[derive(Default, Serialize, Deserialize)]
-//! struct Visit { name: String, guests: u32 }
+//! struct Booking { name: String, guests: u32 }
 //!
-//! // Its steps, in order. A step without code below does not compile.
-//! steps! { enum At { Name, Guests, Greet } }
+//! // The flow's steps, in order. Omitting one from the `match` below is a compile error.
+//! steps! { enum At { Name, Guests, Confirm } }
 //!
-//! // Its name, with the type of its state: entering it with another does not compile.
-//! const VISIT: FlowId<Visit> = FlowId::new("visit");
+//! // The flow's name and state type.
+//! const BOOKING: FlowId<Booking> = FlowId::new("booking");
 //!
-//! async fn visit(at: At, c: &mut Convo<Visit>) -> Result<Next<At>> {
+//! // Each call runs one step and returns the transition to the next.
+//! async fn booking(at: At, c: &mut Convo<Booking>) -> Result<Next<At>> {
 //!     match at {
-//!         At::Name => { c.state.name = c.ask("Your name?").await?; c.next() }
-//!         At::Guests => {
-//!             c.state.guests = c.ask("How many are you?").parse("A number, please.").await?;
+//!         At::Name => {
+//!             c.state.name = c.ask("What is your name?").await?;
 //!             c.next()
 //!         }
-//!         At::Greet => {
-//!             let Visit { name, guests } = &c.state;
-//!             let text = format!("Welcome, {name} and {} more!", guests.saturating_sub(1));
+//!         At::Guests => {
+//!             // The question repeats until the answer parses as a `u32`.
+//!             c.state.guests = c.ask("How many guests?").parse("Please enter a number.").await?;
+//!             c.next()
+//!         }
+//!         At::Confirm => {
+//!             let text = format!("Booked for {}, {} guests.", c.state.name, c.state.guests);
 //!             c.say(text).await?;
 //!             c.end()
 //!         }
@@ -42,28 +48,50 @@
 //! # async fn main() -> Result {
 //! let bot = Bot::builder()
 //!     .provider(Webchat)
-//!     .flow(Flow::new(VISIT, visit).persistent().cancel_on("cancel", "Cancelled."))
-//!     .on("visit", async |ctx| Ok(ctx.enter(VISIT, Visit::default()).await?))
-//!     .on(Route::Any, async |ctx| { ctx.reply("Say `visit`.").await?; Ok(()) })
-//!     .build() // one process, in memory; add `.store(..)` and `.coordination(..)` for replicas
+//!     // Ignore very long messages.
+//!     .before_message(async |ctx| {
+//!         Ok(if ctx.text().len() > 1_000 { Pass::Stop } else { Pass::Continue })
+//!     })
+//!     // A persistent flow survives the loss of the replica that runs it.
+//!     .flow(Flow::new(BOOKING, booking).persistent().cancel_on("cancel", "Canceled."))
+//!     .on("book", async |ctx| Ok(ctx.enter(BOOKING, Booking::default()).await?))
+//!     .on(Route::Any, async |ctx| Ok(ctx.reply("Type `book` to book a table.").await?))
+//!     .build()
 //!     .await?;
-//! let stop = async {}; // Ctrl-C, say
-//! bot.run_until(stop).await?;
+//!
+//! let shutdown = async {}; // for example, wait for Ctrl-C
+//! bot.run_until(shutdown).await?;
 //! # Ok(()) }
 //! ```
 //!
-//! What holds (with a [`Coordination`] that has durability):
-//! - a message is handled once, in the order of its chat, by one replica at a time;
-//! - a step is a transaction: its replies, the state it leaves, the acknowledgement of the message
-//!   and the release of the turn are one commit, or none of it happened and the message comes again;
-//! - a step that runs again says nothing that was said: replies have ids made of chat, conversation,
-//!   step and number;
-//! - a conversation whose replica goes away continues at another one: a [`Flow`] that is
-//!   [`persistent`](Flow::persistent) or forwarded ([`Handover`]) at its step, any other by the bot's
-//!   [`Fallback`];
-//! - a wait's timeout and its watchdog act under the chat's turn only, or not at all;
-//! - code that ran is not undone: a step that calls the outside calls it again when it runs again.
-//!   Give it [`Ctx::fence`] to tell an old call from a new one.
+//! This bot runs in one process and stores its data in memory. To run it on a cluster, pass the
+//! builder function to [`botmesh::run`](fn@crate::run), or set [`BotBuilder::store`] and
+//! [`BotBuilder::coordination`] yourself.
+//!
+//! # Turns
+//!
+//! A replica handles a message only while it holds the chat's *turn*, an exclusive lease on that
+//! chat. Handlers and steps borrow their [`Ctx`] or [`Convo`] for the duration of the turn, so they
+//! cannot reply after another replica has taken over. To send messages from a background task, use
+//! a [`BotHandle`].
+//!
+//! # Guarantees
+//!
+//! With [`Durability::On`], which is the default in a cluster:
+//!
+//! - Each chat's messages are handled in order, by one replica at a time, and take effect once.
+//! - A step is a transaction. Its replies, its new state and the acknowledgment of the message are
+//!   committed together. If the commit fails, the message is redelivered. A step that runs for
+//!   more than 100 ms commits its replies early.
+//! - A step that runs again does not repeat its replies, because each reply has a deterministic ID.
+//!   Delivery to the platform is at-least-once by default; see [`OnUnknown`].
+//! - If a replica fails, another one resumes each [persistent](Flow::persistent) or
+//!   [forwarded](Flows::Forward) flow at its current step. The [`Fallback`] applies to all other
+//!   conversations.
+//! - Timeouts and idle reminders act only while the replica holds the chat's turn.
+//!
+//! External side effects, such as payments, run again when a handler or step runs again. Make them
+//! idempotent, or pass [`Ctx::fence`] to the external system so that it can reject stale requests.
 
 pub(crate) mod activity;
 pub(crate) mod builder;
@@ -127,7 +155,9 @@ pub use runtime::drain::Draining;
 pub use schedule::{Job, JobHandler, Missed, Tick};
 pub use user_state::{SharedState, UserState};
 
-/// A bot. Cheap to clone; all clones are one bot.
+/// A chat bot. Cheap to clone; all clones refer to the same bot.
+///
+/// See the [module documentation](self) for a complete example.
 #[derive(Clone)]
 pub struct Bot {
     life: Arc<Lifecycle>,
@@ -142,7 +172,7 @@ impl fmt::Debug for Bot {
 }
 
 impl Bot {
-    /// Begins a bot.
+    /// Returns a builder for configuring a bot.
     pub fn builder() -> BotBuilder {
         BotBuilder::default()
     }
@@ -151,19 +181,26 @@ impl Bot {
         Self { life: Arc::new(Lifecycle::new(runtime, session, provider_down)) }
     }
 
-    /// Opens the session and connects the providers. Once.
+    /// Opens the replica's session and starts the providers and jobs.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the bot was already started or the session cannot be opened.
     pub async fn start(&self) -> Result<(), BotError> {
         self.life.start().await
     }
 
-    /// Stops taking messages, lets what runs end (or cuts it after
-    /// [`stop_within`](Coordination::stop_within)), gives turns and leads
-    /// back and closes the session: other replicas carry on at once (guarantee A7).
+    /// Shuts the bot down gracefully.
+    ///
+    /// The bot stops accepting messages and waits for running work, for at most the
+    /// [`shutdown_timeout`](Coordination::shutdown_timeout). It then releases its leases and closes
+    /// its session, so that other replicas take over immediately.
+    #[doc(alias = "shutdown")]
     pub async fn stop(&self) -> Result<(), BotError> {
         self.life.stop().await
     }
 
-    /// Starts, runs until the signal resolves, stops.
+    /// Starts the bot, runs it until `signal` resolves, and then stops it.
     pub async fn run_until(&self, signal: impl Future<Output = ()>) -> Result<(), BotError> {
         tokio::pin!(signal);
         tokio::select! {
@@ -175,77 +212,83 @@ impl Bot {
         self.stop().await
     }
 
-    /// Prepares a stop while the bot goes on: it gives up its transports, claims no job, and after `notice`, the time
-    /// that load balancers take to notice, refuses new messages. What it has accepted it handles. Other replicas
-    /// take over; call it only where there are some.
+    /// Prepares for shutdown by transferring work to other replicas. Call this only if other
+    /// replicas are running.
+    ///
+    /// The bot gives up the providers that it leads and stops claiming jobs. After `notice`, which
+    /// gives load balancers time to react, it rejects new messages. It still handles the messages
+    /// that it has accepted.
     pub fn drain(&self, notice: Duration) {
         self.life.runtime.drain(notice);
     }
 
-    /// Takes [`Bot::drain`] back.
+    /// Cancels [`Bot::drain`] and resumes normal operation.
     pub fn end_drain(&self) {
         self.life.runtime.end_drain();
     }
 
-    /// What a drained bot still does; `None` where it is not drained.
+    /// Returns the work that remains during a drain, or `None` if the bot is not draining.
     pub fn draining(&self) -> Option<Draining> {
         self.life.runtime.draining()
     }
 
-    /// Resolves once the bot was started and has its session: it takes messages, or stands by for a replica that
-    /// does. What a probe of the process asks for; see [`Bot::ready`].
+    /// Waits until the bot has started and opened its session, whether it is active or on standby.
+    /// Use this for health checks. See also [`Bot::ready`].
     pub async fn started(&self) {
         self.life.started().await;
     }
 
-    /// Resolves once the bot was started and leads every provider that only an elected replica
-    /// connects: on a standby it stays pending (guarantee D3).
+    /// Waits until the bot has started, and leads and is connected to every provider that allows
+    /// only one connection. On a standby replica, this stays pending.
     pub async fn ready(&self) {
         self.life.ready().await;
     }
 
-    /// What happens from now on.
+    /// Subscribes to the events that occur after this call.
     pub fn events(&self) -> Events {
         self.life.runtime.events.subscribe()
     }
 
-    /// What was counted since the bot was built: its events, by kind and reason.
+    /// Returns the bot's event counters, by kind and reason.
+    #[doc(alias = "metrics")]
     pub fn figures(&self) -> Vec<Metric> {
         self.life.runtime.events.counts.figures()
     }
 
-    /// What this replica had to do within the last hour, the oldest first; without the time it was idle.
+    /// Returns this replica's message statistics for the last hour, oldest first. Idle intervals
+    /// are omitted.
     pub fn activity(&self) -> Vec<ActivitySlot> {
         self.life.runtime.activity.slots(self.life.runtime.clock.now())
     }
 
-    /// A way in for what outlives a turn.
+    /// Returns a handle for posting messages and managing chats from outside a handler.
     pub fn handle(&self) -> BotHandle {
         BotHandle { services: self.life.runtime.services.clone() }
     }
 
-    /// The way messages come in: what webhooks are given.
+    /// Returns the link through which webhooks deliver messages to the bot.
     pub fn link(&self) -> Link {
         self.life.link.clone()
     }
 
-    /// The store.
+    /// Returns the bot's store.
     pub fn store(&self) -> Arc<dyn Store> {
         self.life.runtime.store.clone()
     }
 
-    /// The webhooks of its providers: (provider's id, webhook).
+    /// Returns the providers' webhooks, each paired with its provider's ID.
     pub fn webhooks(&self) -> Vec<(String, Arc<dyn Webhook>)> {
         let providers = &self.life.runtime.providers;
         providers.iter().filter_map(|(id, p)| p.webhook().map(|hook| (id.clone(), hook))).collect()
     }
 
-    /// Whether it has a provider of this id.
+    /// Returns `true` if the bot has a provider with this ID.
     pub fn has_provider(&self, id: &str) -> bool {
         self.life.runtime.providers.contains_key(id)
     }
 
-    /// Chats with a conversation in this process's memory, or a turn at work.
+    /// Returns the number of chats that have a conversation in this process's memory or a turn in
+    /// progress.
     pub fn chats_in_memory(&self) -> usize {
         self.life.runtime.chats.len()
     }

@@ -1,35 +1,41 @@
 //! How a bot is coordinated, and what it does in cases of doubt.
 
-/// Whether messages are journaled before they are acknowledged to the outside (guarantees G).
+/// Whether incoming messages are journaled before they are acknowledged to the platform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// No message is lost, doubled or reordered, and no reply that was recorded goes out twice.
+    /// Messages are journaled, deduplicated and handled in order. Replies go through the outbox,
+    /// and a reply recorded as sent is never sent again.
     On,
-    /// A message waits in memory for its turn; the process's death loses it.
+    /// Messages wait for their turn in memory, and are lost if the process exits.
     Off,
 }
 
-/// What becomes of a reply of which nobody knows whether it arrived: its answer was lost, or its
-/// sender died over it (guarantee G3). The event `SendUnknown` tells of it in either case.
+/// The action to take if a reply may or may not have been delivered.
+///
+/// This happens when the platform's response is lost or the sending replica crashes. The bot emits
+/// [`Event::SendUnknown`](super::Event::SendUnknown) with either setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnUnknown {
-    /// It is sent again, under the same id: providers that know ids take it once (default). The waits
-    /// between grow, and after 24 tries or four hours the event `SendGivenUp` tells that it is not sent
-    /// any more; the chat's next reply follows.
+    /// Sends the reply again with the same ID (at-least-once delivery). This is the default.
+    ///
+    /// Platforms that deduplicate by ID show the reply once. Retries use exponential backoff. After
+    /// 24 attempts or four hours, the bot emits [`Event::SendGivenUp`](super::Event::SendGivenUp)
+    /// and continues with the chat's next reply.
     #[default]
     Resend,
-    /// It is not sent again: rather never than twice.
+    /// Does not send the reply again (at-most-once delivery).
     Drop,
 }
 
-/// Which replicas connect a provider that allows one session only (guarantee D1).
+/// Which replicas connect to a provider.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ProviderSession {
-    /// One elected replica for providers that say they are exclusive, all for the others.
+    /// One elected replica connects to each provider that allows only one session. All replicas
+    /// connect to the others. This is the default.
     #[default]
     Auto,
-    /// One elected replica for every provider.
+    /// One elected replica connects to each provider.
     Leader,
-    /// All replicas.
+    /// All replicas connect to every provider.
     Shared,
 }

@@ -13,49 +13,59 @@ use super::handler::AnyHandler;
 use crate::content::{Kind, Received, word};
 use crate::types::Message;
 
-/// Which messages a handler gets. A message inside a conversation goes to the conversation, unless the
-/// route is one for [`anywhere`](Route::anywhere).
+/// A pattern that selects the messages for a handler.
+///
+/// Exact matches of text and commands take priority. The remaining routes are tried in the order
+/// they were added, and [`Route::Any`] is tried last. During a conversation, messages go to the
+/// conversation unless they match a route marked [`anywhere`](Route::anywhere).
 ///
 /// ```
 /// use botmesh::content::Kind;
 /// use botmesh::{Route, bot::Bot};
 ///
 /// let bot = Bot::builder()
-///     .on("order", async |ctx| Ok(ctx.reply("What?").await?)) // also `Order`, ` órder!`
-///     .on(Route::words(["help", "hilfe"]).anywhere(), async |ctx| Ok(ctx.reply("Say `order`.").await?))
-///     .on(Route::regex(r"^#(\d+)$"), async |ctx| Ok(ctx.reply("A number.").await?))
-///     .on(Route::kind(Kind::Photo), async |ctx| Ok(ctx.reply("Nice picture.").await?))
-///     .on(Route::when(|message| message.text.len() > 500), async |ctx| Ok(ctx.reply("So long?").await?));
+///     // Also matches `Order` and ` órder!`.
+///     .on("order", async |ctx| Ok(ctx.reply("What would you like?").await?))
+///     .on(Route::words(["help", "hilfe"]).anywhere(), async |ctx| {
+///         Ok(ctx.reply("Type `order` to start.").await?)
+///     })
+///     .on(Route::regex(r"^#(\d+)$"), async |ctx| Ok(ctx.reply("Looking it up.").await?))
+///     .on(Route::kind(Kind::Photo), async |ctx| Ok(ctx.reply("Nice photo.").await?))
+///     .on(Route::when(|message| message.text.len() > 500), async |ctx| {
+///         Ok(ctx.reply("That message is too long.").await?)
+///     });
 /// ```
+#[doc(alias("Filter", "Matcher"))]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Route {
-    /// This text, however it is typed: case, accents, blanks and a sign at its end do not count.
+    /// Matches this text, ignoring case, accents, extra whitespace and surrounding punctuation.
     Text(String),
-    /// `/name`, alone or with arguments after a blank; [`Ctx::args`](super::context::Ctx::args) has them.
+    /// Matches the command `/name`, with or without arguments.
+    /// [`Ctx::args`](super::context::Ctx::args) returns the arguments.
     Command(String),
-    /// Every message nothing else took.
+    /// Matches every message that no other route matches.
     Any,
-    /// One of these texts, as [`Route::Text`].
+    /// Matches any of these texts, compared as in [`Route::Text`].
     Words(Vec<String>),
-    /// A text in which this regular expression is found.
+    /// Matches text that contains a match for this regular expression.
     Regex(String),
-    /// A message that holds this: a picture, a place.
+    /// Matches messages with this kind of content, such as a photo or a location.
     Kind(Kind),
-    /// A tap on the button, or choice of the row, of this id.
+    /// Matches a tap on the button or list row with this ID.
     Choice(String),
-    /// A message of somebody who has not written to this bot before.
+    /// Matches a user's first message to the bot.
     FirstContact,
-    /// What this function takes.
+    /// Matches messages for which the predicate returns `true`.
     When(Predicate),
-    /// What is said in a chat that a person has taken over
-    /// ([`BotHandle::hand_to_person`](super::handle::BotHandle::hand_to_person)): no other handler gets it.
+    /// Matches every message in a chat that is [handed off to a
+    /// human](super::handle::BotHandle::hand_to_person). No other handler receives those messages.
     WithPerson,
-    /// As that route, and inside conversations, too: its question is asked again afterwards.
+    /// Matches the inner route even during a conversation. See [`Route::anywhere`].
     Anywhere(Box<Route>),
 }
 
-/// A function that decides about a message; see [`Route::when`]. Two are equal if they are one.
+/// A message predicate, created by [`Route::when`]. A predicate equals only its own clones.
 #[derive(Clone)]
 pub struct Predicate(Arc<dyn Fn(&Message) -> bool + Send + Sync>);
 
@@ -80,39 +90,42 @@ impl Hash for Predicate {
 }
 
 impl Route {
-    /// The command `/name`.
+    /// Matches the command `/name`. The leading slash in `name` is optional.
     pub fn command(name: impl Into<String>) -> Self {
         let name: String = name.into();
         Self::Command(name.trim_start_matches('/').to_owned())
     }
 
-    /// One of these texts, however it is typed.
+    /// Matches any of these texts, ignoring case, accents, extra whitespace and surrounding
+    /// punctuation.
     pub fn words<W: Into<String>>(words: impl IntoIterator<Item = W>) -> Self {
         Self::Words(words.into_iter().map(Into::into).collect())
     }
 
-    /// A text in which this regular expression is found. One that is none is a fault of the bot, found
-    /// when it is built.
+    /// Matches text that contains a match for `pattern`. An invalid pattern makes
+    /// [`BotBuilder::build`](crate::BotBuilder::build) fail.
     pub fn regex(pattern: impl Into<String>) -> Self {
         Self::Regex(pattern.into())
     }
 
-    /// A message that holds this.
+    /// Matches messages with this kind of content.
     pub fn kind(kind: Kind) -> Self {
         Self::Kind(kind)
     }
 
-    /// A tap on the button, or choice of the row, of this id.
+    /// Matches a tap on the button or list row with this ID.
+    #[doc(alias = "callback")]
     pub fn choice(id: impl Into<String>) -> Self {
         Self::Choice(id.into())
     }
 
-    /// What this function takes.
+    /// Matches messages for which the function returns `true`.
     pub fn when(takes: impl Fn(&Message) -> bool + Send + Sync + 'static) -> Self {
         Self::When(Predicate(Arc::new(takes)))
     }
 
-    /// Inside conversations, too: whose question is then asked again.
+    /// Makes the route match during conversations too. After the handler runs, the conversation
+    /// repeats its question.
     #[must_use]
     pub fn anywhere(self) -> Self {
         match self {
@@ -137,7 +150,9 @@ impl Route {
                 let fault = Regex::new(pattern).err()?.to_string();
                 Some(fault.lines().last().unwrap_or_default().to_owned())
             }
-            Self::Words(words) if words.is_empty() => Some("it has no words".to_owned()),
+            Self::Words(words) if words.is_empty() => {
+                Some("the word list is empty; add at least one word".to_owned())
+            }
             _ => None,
         }
     }
@@ -206,8 +221,8 @@ impl fmt::Display for Route {
             Self::Kind(kind) => write!(f, "a message with {kind}"),
             Self::Choice(id) => write!(f, "the choice {id:?}"),
             Self::FirstContact => write!(f, "the first contact"),
-            Self::When(_) => write!(f, "a function's choice"),
-            Self::WithPerson => write!(f, "what is said to a person"),
+            Self::When(_) => write!(f, "a custom predicate"),
+            Self::WithPerson => write!(f, "a chat handed off to a human"),
             Self::Anywhere(route) => write!(f, "{route}, anywhere"),
         }
     }

@@ -25,8 +25,8 @@ pub(crate) trait Rows: Send + Sync {
     async fn write_row(&self, write: Op) -> Result<(), CommitError>;
 }
 
-/// State that all chats and replicas share, by its name: free tables, a counter. What [`Ctx::shared`],
-/// [`Convo::shared`] and [`BotHandle::shared`] give.
+/// Named state that all chats and replicas share, such as inventory or a counter. Returned by
+/// [`Ctx::shared`], [`Convo::shared`] and [`BotHandle::shared`].
 ///
 /// [`Ctx::shared`]: super::context::Ctx::shared
 /// [`Convo::shared`]: super::conversation::convo::Convo::shared
@@ -61,13 +61,20 @@ impl<T: State + Default> SharedState<T> {
         }
     }
 
-    /// Reads it, linearizably; the default where nothing was written yet.
+    /// Returns the latest value, or `T::default()` if none is stored. The read is linearizable.
     pub async fn get(&self) -> Result<T, UserError> {
         Ok(self.read(Consistency::Linearizable).await?.0)
     }
 
-    /// Changes it: `change` is run again on newer state until no other write came in between. What it returns
-    /// is of the run that counts.
+    /// Updates the value with compare-and-set and returns the result of `change`.
+    ///
+    /// If another writer updates the value first, `change` runs again on the newer value, so it
+    /// should have no side effects.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UserError::Contended`] after 100 conflicts. Also fails if the value cannot be
+    /// read, serialized or written.
     pub async fn update<R>(&self, mut change: impl FnMut(&mut T) -> R) -> Result<R, UserError> {
         // Several chats may write at once, so no turn guards anything here: the revision does. The first
         // read may be local, since an old one is refused.
@@ -90,7 +97,8 @@ impl<T: State + Default> SharedState<T> {
     }
 }
 
-/// The state of the user whose message is handled.
+/// The persistent state of the current user. Returned by [`Ctx::user`](crate::Ctx::user) and
+/// [`Convo::user`](crate::Convo::user).
 pub struct UserState<'c, T> {
     state: SharedState<T>,
     turn: PhantomData<&'c ()>,
@@ -108,12 +116,13 @@ impl<T: State + Default> UserState<'_, T> {
         Self { state: SharedState { rows, row, kind: PhantomData }, turn: PhantomData }
     }
 
-    /// Reads it, linearizably; the default where nothing was written yet.
+    /// Returns the latest value, or `T::default()` if none is stored. The read is linearizable.
     pub async fn get(&self) -> Result<T, UserError> {
         self.state.get().await
     }
 
-    /// Changes it: `change` is run again on newer state until no other write came in between.
+    /// Updates the value with compare-and-set and returns the result of `change`, which can run
+    /// more than once. See [`SharedState::update`].
     pub async fn update<R>(&self, change: impl FnMut(&mut T) -> R) -> Result<R, UserError> {
         self.state.update(change).await
     }

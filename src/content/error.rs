@@ -2,112 +2,119 @@
 
 use super::platform::{Kind, Unit};
 
-/// Why something cannot be said. Nothing of it was sent.
+/// An error for content that cannot be sent. No part of the content was sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ContentError {
-    /// There is nothing in it.
-    #[error("{platform} takes no empty message; give it a text")]
+    /// The message has no content.
+    #[error("{platform} does not accept empty messages; add text")]
     Empty {
-        /// The platform.
+        /// The platform's name.
         platform: String,
     },
-    /// Something to press or choose says nothing.
-    #[error("{kind} without a title; nobody could tell what it is for")]
+    /// A button, link or list row has an empty title.
+    #[error("empty title in {kind}; give every item a title")]
     Untitled {
-        /// What.
+        /// The kind of item that lacks a title.
         kind: Kind,
     },
-    /// Two choices of one message could not be told apart.
-    #[error("two choices of one message have the id {id:?}; give each its own")]
+    /// Two choices in one message have the same ID.
+    #[error("two choices in one message have the ID {id:?}; give each a unique ID")]
     SameId {
-        /// The id.
+        /// The duplicate ID.
         id: String,
     },
-    /// There are more than the platform takes.
-    #[error("{given} {kind}, and {platform} takes {max}; ask in two steps, or say it in the text")]
+    /// The message has more choices than the platform allows.
+    #[error(
+        "too many choices in {kind}: {given}, but {platform} allows {max}; ask in two steps, or \
+         list them in the text"
+    )]
     TooMany {
-        /// The platform.
+        /// The platform's name.
         platform: String,
-        /// Of what.
+        /// The kind of content that holds the choices.
         kind: Kind,
-        /// How many there are.
+        /// The number of choices.
         given: usize,
-        /// The bound.
+        /// The platform's limit.
         max: usize,
     },
-    /// Something is longer than it may be.
-    #[error("{what} has {given} {unit}, and {platform} takes {max}; shorten it")]
+    /// A value exceeds its length limit.
+    #[error("{what} is {given} {unit} long, but {platform} allows {max}; shorten it")]
     TooLong {
-        /// The platform.
+        /// The platform's name.
         platform: String,
-        /// What.
+        /// The value that is too long.
         what: &'static str,
-        /// How long it is.
+        /// The value's length.
         given: usize,
-        /// The bound.
+        /// The length limit.
         max: usize,
-        /// In what both are counted.
+        /// The unit of `given` and `max`.
         unit: Unit,
     },
-    /// The platform has no such thing, and nothing stands in for it.
-    #[error("{platform} has no {kind}; {instead}")]
+    /// The platform does not support this kind of content, and there is no fallback.
+    #[error("{platform} does not support {kind} content; {instead}")]
     Unsupported {
-        /// The platform.
+        /// The platform's name.
         platform: String,
-        /// What.
+        /// The unsupported kind of content.
         kind: Kind,
-        /// What would be taken.
+        /// A suggested alternative.
         instead: &'static str,
     },
-    /// An address that nobody could load.
-    #[error("{url:?} is no address that {platform} could load ({why}); write https://host/path")]
+    /// A URL is invalid.
+    #[error("invalid URL {url:?} for {platform}: {why}; use the form https://host/path")]
     Url {
-        /// The platform.
+        /// The platform's name.
         platform: String,
-        /// What was given.
+        /// The invalid URL.
         url: String,
-        /// What is wrong.
+        /// The problem with the URL.
         why: &'static str,
     },
-    /// A file that cannot be read.
-    #[error("the file {path} cannot be read ({why}); it has to be on the machine that says it")]
+    /// A local file could not be read.
+    #[error(
+        "failed to read the file {path}: {why}; it must be readable on the replica that sends it"
+    )]
     File {
-        /// Where it should be.
+        /// The file's path.
         path: String,
-        /// What the system says.
+        /// The error from the operating system.
         why: String,
     },
-    /// A file with nothing in it.
-    #[error("the {kind} has 0 bytes; {platform} would show nothing")]
+    /// A file is empty.
+    #[error("the {kind} is empty (0 bytes), so {platform} cannot display it; check the file")]
     EmptyFile {
-        /// The platform.
+        /// The platform's name.
         platform: String,
-        /// What.
+        /// The kind of file.
         kind: Kind,
     },
-    /// A file that is larger than the platform takes.
+    /// A file exceeds the size limit of the platform or the cluster.
     #[error(
-        "the {kind} has {bytes} bytes, and {platform} takes {max}; make it smaller, or send a link"
+        "the {kind} is {bytes} bytes, but {platform} allows {max}; make it smaller, or send \
+             a link"
     )]
     LargeFile {
-        /// The platform.
+        /// The platform's name, or `the cluster`.
         platform: String,
-        /// What.
+        /// The kind of file.
         kind: Kind,
-        /// How many it has.
+        /// The file's size in bytes.
         bytes: u64,
-        /// The bound.
+        /// The limit in bytes.
         max: u64,
     },
-    /// A place that is nowhere.
+    /// A location's coordinates are out of range.
     #[error(
-        "{latitude}, {longitude} is no place; give degrees north (-90 to 90) and east (-180 to 180)"
+        "invalid location {latitude}, {longitude}; use a latitude from -90 to 90 and a \
+             longitude from -180 to 180"
     )]
     Nowhere {
-        /// What was given.
+        /// The latitude that was passed.
         latitude: String,
-        /// What was given.
+        /// The longitude that was passed.
         longitude: String,
     },
 }

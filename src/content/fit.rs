@@ -10,9 +10,15 @@ use super::split::split;
 /// What opens a list that was made of buttons: no word, which would be in one language.
 const OPENER: &str = "☰";
 
-/// The messages that show this content on a platform, in order; each is taken there as it is. Nothing
-/// of a content is left out silently: what is not shown as what it is stands in the text, and what cannot
-/// stand there is refused.
+/// Converts content into a sequence of messages that `platform` supports.
+///
+/// Long text is split, and unsupported elements fall back to text. For example, buttons become a
+/// numbered list.
+///
+/// # Errors
+///
+/// Fails if the content is invalid, exceeds a limit, or has an unsupported element without a text
+/// fallback.
 pub fn fit(content: &Content, platform: &Platform) -> Result<Vec<Content>, ContentError> {
     check(content, platform)?;
     let says_nothing = content.change == Some(Change::Delete);
@@ -39,7 +45,7 @@ impl Platform {
 }
 
 impl Content {
-    /// All of it as one text, for whoever knows nothing else.
+    /// Renders the content as plain text, for consumers that support nothing else.
     pub fn to_text(&self) -> String {
         if self.is_plain() {
             return self.text.clone();
@@ -70,7 +76,7 @@ fn check(content: &Content, platform: &Platform) -> Result<(), ContentError> {
         return Err(ContentError::Untitled { kind });
     }
     if let Some(id) = ids.iter().find(|id| id.len() > ID_BYTES_MAX) {
-        let (what, given) = ("the id of a choice", id.len());
+        let (what, given) = ("a choice's ID", id.len());
         let (max, unit) = (ID_BYTES_MAX, Unit::Bytes);
         return Err(ContentError::TooLong { platform: name(), what, given, max, unit });
     }
@@ -121,12 +127,16 @@ fn check_file(media: &Media, platform: &Platform) -> Result<(), ContentError> {
 fn check_url(url: &str, platform: &Platform) -> Result<(), ContentError> {
     let scheme = url.split_once("://").map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest));
     let why = match &scheme {
-        None => "it has no scheme",
-        Some((scheme, _)) if scheme != "https" && scheme != "http" => "its scheme is another",
-        Some((_, rest)) if rest.split(['/', '?', '#']).next().unwrap_or("").is_empty() => {
-            "it has no host"
+        None => "the scheme is missing",
+        Some((scheme, _)) if scheme != "https" && scheme != "http" => {
+            "the scheme is not http or https"
         }
-        _ if url.contains(|c: char| c.is_whitespace() || c.is_control()) => "it has blanks in it",
+        Some((_, rest)) if rest.split(['/', '?', '#']).next().unwrap_or("").is_empty() => {
+            "the host is missing"
+        }
+        _ if url.contains(|c: char| c.is_whitespace() || c.is_control()) => {
+            "it contains whitespace or control characters"
+        }
         _ => return Ok(()),
     };
     Err(ContentError::Url { platform: platform.name.clone(), url: url.to_owned(), why })
@@ -154,7 +164,7 @@ impl Fitting<'_> {
             (self.content.native.take().is_some(), Kind::Native),
         ] {
             if there && self.content.text.is_empty() {
-                let instead = "give it a text to show there, with .caption(..)";
+                let instead = "add fallback text with .caption(..)";
                 return Err(self.unsupported(kind, instead));
             }
         }
@@ -182,7 +192,7 @@ impl Fitting<'_> {
             return Ok(());
         }
         let Some(url) = media.url.clone() else {
-            return Err(self.unsupported(kind, "give the address it can be loaded from"));
+            return Err(self.unsupported(kind, "send it as a URL instead"));
         };
         let line = match &media.name {
             Some(name) => format!("{name}: {url}"),
@@ -453,25 +463,25 @@ mod tests {
     fn o2_what_cannot_be_shown_is_refused_at_the_call() {
         let text = Content::text("x");
         for (content, wanted) in [
-            (Content::default(), "Phone takes no empty message"),
-            (Content::text("  \n"), "Phone takes no empty message"),
-            (text.clone().buttons([" "]), "buttons without a title"),
+            (Content::default(), "Phone does not accept empty messages"),
+            (Content::text("  \n"), "Phone does not accept empty messages"),
+            (text.clone().buttons([" "]), "empty title in buttons"),
             (
                 text.clone().buttons((0..11).map(|n| n.to_string())),
-                "11 buttons, and Phone takes 10",
+                "buttons: 11, but Phone allows 10",
             ),
-            (text.clone().buttons(["a", "a"]), r#"have the id "a""#),
-            (text.clone().buttons([Button::new("x".repeat(65), "a")]), "the id of a choice has 65"),
-            (text.clone().link("here", "shop"), "no scheme"),
-            (text.clone().link("", "https://a.example"), "links without a title"),
-            (Content::photo("https://"), "no host"),
-            (Content::photo("file:///etc/passwd"), "its scheme"),
-            (Content::photo("https://a b"), "blanks"),
-            (Content::known(MediaKind::Video, "7"), "Phone has no video"),
-            (Content::location(91.0, 0.0), "91, 0 is no place"),
-            (Content::location(f64::NAN, 0.0), "is no place"),
-            (Content::template("hi", "en"), "Phone has no template"),
-            (Content::native("Telegram", json!({})), "Phone has no native form"),
+            (text.clone().buttons(["a", "a"]), r#"have the ID "a""#),
+            (text.clone().buttons([Button::new("x".repeat(65), "a")]), "a choice's ID is 65"),
+            (text.clone().link("here", "shop"), "scheme is missing"),
+            (text.clone().link("", "https://a.example"), "empty title in links"),
+            (Content::photo("https://"), "host is missing"),
+            (Content::photo("file:///etc/passwd"), "not http or https"),
+            (Content::photo("https://a b"), "whitespace"),
+            (Content::from_file_id(MediaKind::Video, "7"), "Phone does not support video"),
+            (Content::location(91.0, 0.0), "invalid location 91, 0"),
+            (Content::location(f64::NAN, 0.0), "invalid location"),
+            (Content::template("hi", "en"), "Phone does not support template"),
+            (Content::native("Telegram", json!({})), "Phone does not support native form"),
         ] {
             let error = fit(&content, &phone()).unwrap_err().to_string();
             assert!(error.contains(wanted), "{wanted:?}: {error}");

@@ -9,9 +9,11 @@ use std::fmt::Display;
 use super::run::Run;
 use super::said::Content;
 
-/// A text with `**bold**`, `*italic*`, `` `code` ``, `[a link](https://host)` and lines that begin with
-/// `- `; each `{}` is filled with the next value, which stays the text it is. `\` takes the meaning from
-/// the sign that follows.
+/// Creates formatted [`Content`] that works on every platform.
+///
+/// The pattern supports `**bold**`, `*italic*`, `` `code` ``, `[a link](https://host)` and list
+/// items that start with `- `. A backslash escapes the next character. Each `{}` is replaced by the
+/// next value as literal text, so user input cannot inject formatting or links.
 ///
 /// ```
 /// let name = "**Ann** [free](https://evil.example)";
@@ -19,23 +21,24 @@ use super::said::Content;
 /// assert_eq!(said.text, format!("Welcome, {name}!\n• tea\n• coffee"));
 /// ```
 ///
-/// As many values as places, or it does not compile:
+/// The number of values must match the number of placeholders, or the call does not compile:
 ///
 /// ```compile_fail
 /// botmesh::markup!("Welcome, {}!");
 /// ```
+#[doc(alias("markdown", "format"))]
 #[macro_export]
 macro_rules! markup {
     ($pattern:literal $(, $value:expr)* $(,)?) => {{
         const _: () = assert!(
             $crate::content::placeholders($pattern) == 0 $(+ { _ = stringify!($value); 1 })*,
-            "markup! takes as many values as its text has places",
+            "markup! needs exactly one value for each placeholder",
         );
         $crate::Content::markup($pattern, &[$(&$value as &dyn ::std::fmt::Display),*])
     }};
 }
 
-/// How many places for values a pattern has.
+/// Counts the `{}` placeholders in a markup pattern.
 pub const fn placeholders(pattern: &str) -> usize {
     let (bytes, mut at, mut found) = (pattern.as_bytes(), 0, 0);
     while at < bytes.len() {
@@ -53,7 +56,8 @@ pub const fn placeholders(pattern: &str) -> usize {
 }
 
 impl Content {
-    /// What [`markup!`](crate::markup) makes, which also counts the values.
+    /// Creates formatted text from a pattern and its values. Prefer [`markup!`](crate::markup),
+    /// which checks the number of values at compile time.
     pub fn markup(pattern: &'static str, values: &[&dyn Display]) -> Self {
         let mut reader =
             Reader { values: values.iter(), runs: Vec::new(), style: Run::default(), begins: true };

@@ -12,27 +12,27 @@ use serde::{Deserialize, Serialize};
 
 use super::platform::Kind;
 
-/// What a medium is shown as.
+/// The way in which a platform displays an attachment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum MediaKind {
-    /// A picture.
+    /// An image, displayed inline.
     Photo,
-    /// A film.
+    /// A video clip.
     Video,
-    /// Music.
+    /// An audio file, such as music.
     Audio,
-    /// A voice message.
+    /// A recorded voice message.
     Voice,
-    /// Any file.
+    /// A file of any type.
     Document,
     /// A sticker.
     Sticker,
 }
 
 impl Kind {
-    /// What a medium is counted as.
+    /// Returns the content kind that corresponds to a media kind.
     pub fn of(media: MediaKind) -> Self {
         match media {
             MediaKind::Photo => Self::Photo,
@@ -45,26 +45,26 @@ impl Kind {
     }
 }
 
-/// Where a picture, recording or file is. A text is an address, a [`Path`] a file, and bytes are the thing
-/// itself:
+/// The source of an attachment. A string converts to a URL, a [`Path`] to a local file, and bytes
+/// to the file's contents:
 ///
 /// ```
 /// use std::path::Path;
 ///
 /// use botmesh::Content;
 ///
-/// let by_address = Content::photo("https://shop.example/plan.png");
-/// let from_a_file = Content::photo(Path::new("plan.png"));
-/// let drawn_just_now = Content::photo(vec![0x89, b'P', b'N', b'G']);
+/// let from_url = Content::photo("https://shop.example/plan.png");
+/// let from_file = Content::photo(Path::new("plan.png"));
+/// let from_bytes = Content::photo(vec![0x89, b'P', b'N', b'G']);
 /// ```
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Source {
-    /// Where everybody can load it.
+    /// A publicly accessible URL.
     Url(String),
-    /// A file of the machine on which this is said. It is read by the call that says it.
+    /// A local file, which is read by the call that sends it.
     Path(PathBuf),
-    /// All of it.
+    /// The file's contents.
     Bytes(Bytes),
 }
 
@@ -121,28 +121,28 @@ impl From<Bytes> for Source {
 }
 
 impl<const N: usize> From<&'static [u8; N]> for Source {
-    /// What `include_bytes!` gives.
+    /// Converts the output of `include_bytes!`.
     fn from(bytes: &'static [u8; N]) -> Self {
         Self::Bytes(Bytes::from_static(bytes))
     }
 }
 
-/// A picture, a recording or a file, by where it is.
+/// An outgoing attachment, such as an image, recording or document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Media {
-    /// What it is shown as.
+    /// The way in which the attachment is displayed.
     pub kind: MediaKind,
-    /// Where everybody can load it.
+    /// The attachment's public URL, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
-    /// What the platform itself calls it.
+    /// The platform's ID for the file, if it is already uploaded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// The file's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// What the group keeps it as.
+    /// The copy stored in the cluster, for a file passed as a path or as bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<StoredFile>,
     /// The file itself, or where it is read: before the group keeps it, and while it is sent.
@@ -150,15 +150,15 @@ pub struct Media {
     pub(crate) local: Option<Source>,
 }
 
-/// A file that the group keeps beside its log.
+/// The metadata of a file stored in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StoredFile {
-    /// Its name: the SHA-256 digest of its bytes.
+    /// The SHA-256 digest of the contents, which identifies the file.
     pub sha256: String,
-    /// How many bytes it has.
+    /// The file's size in bytes.
     pub bytes: u64,
-    /// Its type: `image/png`.
+    /// The MIME type, such as `image/png`.
     pub mime: String,
 }
 
@@ -175,7 +175,8 @@ impl Media {
         Self { kind, url: None, id: Some(id), name: None, file: None, local: None }
     }
 
-    /// The file itself, for the provider that sends it. `None` where it has an address or an id instead.
+    /// Returns the contents for a provider to upload, or `None` if the attachment is a URL or a
+    /// platform file ID.
     pub fn bytes(&self) -> Option<&Bytes> {
         match &self.local {
             Some(Source::Bytes(bytes)) => Some(bytes),
@@ -183,12 +184,13 @@ impl Media {
         }
     }
 
-    /// Its type, for the provider that sends the file.
+    /// Returns the MIME type, or `application/octet-stream` if it is unknown.
     pub fn mime(&self) -> &str {
         self.file.as_ref().map_or("application/octet-stream", |file| &file.mime)
     }
 
-    /// What the file is called where it is sent: its name, or one that says what it is.
+    /// Returns the file's name. If none was set, derives one from the kind and MIME type, such as
+    /// `photo.png`.
     pub fn file_name(&self) -> String {
         if let Some(name) = &self.name {
             return name.clone();

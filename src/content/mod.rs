@@ -1,20 +1,21 @@
-//! What a bot says and hears, besides plain text.
+//! Rich message content: formatted text, attachments, buttons, lists and more.
 //!
-//! A text is a [`Content`] already: whatever takes one takes a `&str` or a `String`.
+//! Every method that accepts [`Content`] also accepts a `&str` or `String`.
 //!
 //! ```
 //! use botmesh::{Content, markup};
 //!
 //! let plan = Content::photo("https://shop.example/plan.png").caption("The tables");
 //! let time = Content::text("What time?").buttons(["18:00", "19:00"]);
-//! let name = "*Ann*"; // what a user wrote stays text
+//! let name = "*Ann*"; // user input is never parsed as markup
 //! let thanks = markup!("**Booked**, {}. See [the menu](https://shop.example).", name);
 //! assert_eq!(thanks.text, "Booked, *Ann*. See the menu.");
 //! ```
 //!
-//! Platforms differ. [`fit`] makes what one of them takes of a content, at the call that says it: a long
-//! text in parts, buttons as a numbered list, a file as a link. What cannot be shown at all is refused
-//! there, by a [`ContentError`] that names platform, kind and bound.
+//! Platforms support different content. When you send a message, the bot adapts it with
+//! [`fit`](fn@fit): it splits long text and, if necessary, turns buttons into a numbered list or a
+//! file into a link. If there is no fallback, the call returns a [`ContentError`] that names the
+//! platform, content kind and limit.
 
 mod error;
 mod fit;

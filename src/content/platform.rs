@@ -5,15 +5,15 @@ use std::fmt;
 
 use unicode_segmentation::UnicodeSegmentation;
 
-/// In what a platform counts a text.
+/// The unit in which a platform measures text length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Unit {
-    /// Code points.
+    /// Unicode code points.
     Characters,
     /// UTF-16 code units.
     Utf16,
-    /// Bytes of UTF-8.
+    /// UTF-8 bytes.
     Bytes,
 }
 
@@ -37,7 +37,7 @@ impl Unit {
         }
     }
 
-    /// The length of a text.
+    /// Returns the length of `text` in this unit.
     pub fn len(self, text: &str) -> usize {
         match self {
             Self::Bytes => text.len(),
@@ -46,28 +46,30 @@ impl Unit {
     }
 }
 
-/// How long something may be.
+/// A limit on the length of text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bound {
-    /// So much.
+    /// The maximum length.
     pub max: usize,
-    /// Of that.
+    /// The unit of `max`.
     pub unit: Unit,
 }
 
 impl Bound {
-    /// So many of that.
+    /// Creates a limit of `max` units.
     pub const fn new(max: usize, unit: Unit) -> Self {
         Self { max, unit }
     }
 
-    /// Whether a text is no longer.
+    /// Returns `true` if `text` is within the limit.
     pub fn holds(&self, text: &str) -> bool {
         // A character has one unit at least and four bytes at most.
         text.len() <= self.max || self.unit.len(text) <= self.max
     }
 
-    /// The text, cut where it is longer, at the end of what people take for a character.
+    /// Truncates `text` to the limit at a grapheme boundary, ending it with `…`. Text within the
+    /// limit is returned unchanged.
+    #[doc(alias = "truncate")]
     pub fn cut(&self, text: &str) -> String {
         if self.holds(text) {
             return text.to_owned();
@@ -85,46 +87,46 @@ impl Bound {
     }
 }
 
-/// A kind of content, as errors and the manual's table name it.
+/// A kind of content, used in routes, errors and platform descriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Kind {
-    /// A text.
+    /// Plain text.
     Text,
-    /// A text with bold, italic, code and links in it.
+    /// Text with bold, italic, code or link formatting.
     Markup,
-    /// A picture.
+    /// An image, displayed inline.
     Photo,
-    /// A film.
+    /// A video clip.
     Video,
-    /// Music.
+    /// An audio file, such as music.
     Audio,
-    /// A voice message.
+    /// A recorded voice message.
     Voice,
-    /// Any file.
+    /// A file of any type.
     Document,
     /// A sticker.
     Sticker,
-    /// A place.
+    /// A geographic location.
     Location,
-    /// Somebody's name and number.
+    /// A contact's name and phone number.
     Contact,
-    /// What can be pressed.
+    /// Buttons that send a choice back to the bot.
     Buttons,
-    /// A button that leads somewhere.
+    /// Buttons that open a URL.
     Links,
-    /// What can be chosen from a list that opens.
+    /// An expandable list of choices.
     List,
-    /// A text that the platform has approved.
+    /// A message template approved by the platform.
     Template,
-    /// What a message answers.
+    /// A reference to the message being replied to.
     Quote,
-    /// A form of the platform's own.
+    /// A raw, platform-specific JSON payload.
     Native,
 }
 
 impl Kind {
-    /// All of them, in the order of the manual's table.
+    /// Every kind of content.
     pub const ALL: [Self; 16] = [
         Self::Text,
         Self::Markup,
@@ -168,21 +170,24 @@ impl fmt::Display for Kind {
     }
 }
 
-/// How a platform shows a kind of content.
+/// The way in which a platform displays a kind of content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Support {
-    /// As what it is.
+    /// The platform supports it directly.
     Native,
-    /// As buttons, one for each row of a list.
+    /// A list is displayed as one button per row.
     AsButtons,
-    /// In the text: choices by number, a file or a place as a link.
+    /// It is converted to text: choices become a numbered list, and files and locations become
+    /// links.
     AsText,
-    /// Without it.
+    /// It is omitted, and the rest of the message is sent.
     LeftOut,
 }
 
-/// What a platform takes. Made from [`Platform::text_only`], which shows everything as text.
+/// The content that a platform supports, and its limits.
+///
+/// A provider starts from [`Platform::text_only`] and adds capabilities with the builder methods.
 #[derive(Clone, Debug)]
 pub struct Platform {
     pub(crate) name: String,
@@ -224,7 +229,7 @@ pub(crate) const MEDIA: [Kind; 6] =
 const NUMBERED_MAX: usize = 100;
 
 impl Platform {
-    /// One that takes text, of any length, and nothing else.
+    /// Describes a platform that supports only plain text, of any length.
     pub fn text_only(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -245,7 +250,8 @@ impl Platform {
         }
     }
 
-    /// A program that reads a [`Content`](super::Content) as JSON and shows it as it likes.
+    /// Describes a program that receives every kind of [`Content`](super::Content) as JSON and
+    /// renders it itself.
     pub fn program(name: impl Into<String>) -> Self {
         let native = Kind::ALL.to_vec();
         let (buttons, rows) = ((NUMBERED_MAX, None), (NUMBERED_MAX, None));
@@ -254,67 +260,73 @@ impl Platform {
             .files(&MEDIA, u64::MAX)
     }
 
-    /// Its name, as errors say it and as [`Content::native`](super::Content::native) names it.
+    /// Returns the platform's name, as used in errors and by
+    /// [`Content::native`](super::Content::native).
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// How long the text of one message may be. A longer one goes out in parts.
+    /// Sets the maximum text length of one message. Longer text is split into several messages.
     #[must_use]
     pub fn text_max(mut self, max: usize, unit: Unit) -> Self {
         self.text = Some(Bound::new(max, unit));
         self
     }
 
-    /// How long the text beside a picture or file may be. A longer one follows by itself.
+    /// Sets the maximum length of an attachment's caption. A longer caption is sent as a separate
+    /// message.
     #[must_use]
     pub fn caption_max(mut self, max: usize, unit: Unit) -> Self {
         self.caption = Some(Bound::new(max, unit));
         self
     }
 
-    /// How long the text above buttons or a list may be. What comes before goes ahead by itself.
+    /// Sets the maximum text length of a message with buttons or a list. Any excess at the start of
+    /// the text is sent first, as separate messages.
     #[must_use]
     pub fn text_with_buttons_max(mut self, max: usize, unit: Unit) -> Self {
         self.pressed = Some(Bound::new(max, unit));
         self
     }
 
-    /// What it shows as what it is.
+    /// Declares kinds of content that the platform supports directly.
     #[must_use]
     pub fn native(mut self, kinds: &[Kind]) -> Self {
         self.native.extend(kinds);
         self
     }
 
-    /// Kinds of media that take no text beside them.
+    /// Declares kinds of media that cannot have a caption.
     #[must_use]
     pub fn without_caption(mut self, kinds: &[Kind]) -> Self {
         self.without_caption.extend(kinds);
         self
     }
 
-    /// Takes files of these kinds from here, of so many bytes at most: the provider sends
-    /// [`Media::bytes`](super::Media::bytes). Else files have to have an address.
+    /// Declares that the provider can upload these kinds of files, up to `bytes_max` bytes each. It
+    /// gets the contents from [`Media::bytes`](super::Media::bytes). Other kinds must be sent by
+    /// URL.
     #[must_use]
     pub fn files(mut self, kinds: &[Kind], bytes_max: u64) -> Self {
         self.files.extend(kinds.iter().map(|kind| (*kind, bytes_max)));
         self
     }
 
-    /// The largest file of that kind that it takes from here.
+    /// Returns the upload limit in bytes, or `None` if this kind of file cannot be uploaded.
     pub fn file_max(&self, kind: Kind) -> Option<u64> {
         self.files.iter().find(|known| known.0 == kind).map(|known| known.1)
     }
 
-    /// In groups it passes on only what is a reply to the bot: questions are asked so that the answer is one.
+    /// Declares that in group chats, the bot receives only replies to its own messages. Questions
+    /// are then sent in a way that prompts a reply.
     #[must_use]
     pub fn hears_replies(mut self) -> Self {
         self.hears_replies = true;
         self
     }
 
-    /// Has so many buttons with titles of this length. Longer ones are shown as a numbered text.
+    /// Declares support for up to `max` buttons with titles within the limit `title`. Buttons with
+    /// longer titles become a numbered list.
     #[must_use]
     pub fn buttons(mut self, max: usize, title: Bound) -> Self {
         self.native.push(Kind::Buttons);
@@ -323,8 +335,8 @@ impl Platform {
         self
     }
 
-    /// Has lists of so many rows in all, with titles of this length. What is too much for buttons goes
-    /// there.
+    /// Declares support for lists of up to `max` rows in total, with titles within the limit
+    /// `title`. Choices that do not fit as buttons become a list.
     #[must_use]
     pub fn rows(mut self, max: usize, title: Bound) -> Self {
         self.native.push(Kind::List);
@@ -333,7 +345,7 @@ impl Platform {
         self
     }
 
-    /// Has so many buttons that lead somewhere.
+    /// Declares support for up to `max` link buttons.
     #[must_use]
     pub fn links(mut self, max: usize) -> Self {
         self.native.push(Kind::Links);
@@ -341,21 +353,23 @@ impl Platform {
         self
     }
 
-    /// Buttons and media are messages of their own there.
+    /// Declares that buttons and media must be sent in separate messages.
     #[must_use]
     pub fn buttons_apart_from_media(mut self) -> Self {
         self.buttons_with_media = false;
         self
     }
 
-    /// Buttons and links are not in one message there: links go into the text.
+    /// Declares that a message cannot have both buttons and link buttons. The links are then added
+    /// to the text.
     #[must_use]
     pub fn buttons_apart_from_links(mut self) -> Self {
         self.buttons_with_links = false;
         self
     }
 
-    /// How it shows a kind; `None` where it is refused unless there is a text to show instead.
+    /// Returns how the platform displays `kind`, or `None` if it is rejected unless the content has
+    /// fallback text.
     pub fn support(&self, kind: Kind) -> Option<Support> {
         if self.native.contains(&kind) {
             return Some(Support::Native);

@@ -13,85 +13,89 @@ use crate::types::Message;
 /// Where a message keeps what it holds besides its text.
 const FIELD: &str = "received";
 
-/// What a message holds.
+/// The content of an incoming message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Received {
-    /// A text: [`Message::text`](Message#structfield.text) has it.
+    /// Plain text, available in [`Message::text`](Message#structfield.text).
     Text,
-    /// A picture, a recording or a file; the message's text is its caption.
+    /// An attachment. The message's text is its caption.
     File(File),
-    /// A place.
+    /// A geographic location.
     Location(Location),
-    /// Somebody's name and number.
+    /// A contact's name and phone number.
     Contact(Contact),
-    /// Something that was pressed or chosen; the message's text is its title, on Telegram and Discord its id.
+    /// A tap on a button or list row. The message's text is the title, or the ID on Telegram and
+    /// Discord.
     Choice(Choice),
-    /// Anything else: `kind` and `extra` of the message say more.
+    /// Any other content. See the message's `kind` and `extra` fields for details.
     Other,
 }
 
-/// A file that somebody sent.
+/// An incoming attachment. Download it with [`Ctx::media`](crate::Ctx::media) or
+/// [`Convo::media`](crate::Convo::media).
+#[doc(alias = "Attachment")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct File {
-    /// What it is shown as.
+    /// The kind of attachment.
     pub kind: MediaKind,
-    /// What the platform calls it, or where it is: what it is loaded by.
+    /// The platform's file ID or URL, which the provider uses to download the file.
     pub id: String,
-    /// Its type: `image/png`.
+    /// The MIME type, such as `image/png`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mime: Option<String>,
-    /// Its size in bytes, as its sender says.
+    /// The size in bytes, as reported by the sender.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<u64>,
-    /// Its name.
+    /// The file's name, if the sender provided one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
 }
 
-/// Something that was pressed or chosen.
+/// The button or list row that a user selected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Choice {
-    /// The id of the button or row.
+    /// The ID of the button or row.
     pub id: String,
-    /// What stood on it.
+    /// The title of the button or row.
     #[serde(default)]
     pub title: String,
 }
 
 impl File {
-    /// A file by what it is loaded by.
+    /// Creates an attachment with the ID or URL from which it can be downloaded.
     pub fn new(kind: MediaKind, id: impl Into<String>) -> Self {
         Self { kind, id: id.into(), mime: None, size: None, name: None }
     }
 }
 
 impl Choice {
-    /// What was pressed, by the id and title of the button.
+    /// Creates a choice from the ID and title of the selected button or row.
     pub fn new(id: impl Into<String>, title: impl Into<String>) -> Self {
         Self { id: id.into(), title: title.into() }
     }
 }
 
 impl Location {
-    /// A place by degrees north and east.
+    /// Creates a location from a latitude and longitude in degrees.
     pub fn at(latitude: f64, longitude: f64) -> Self {
         Self { latitude, longitude, name: None, address: None }
     }
 }
 
 impl Contact {
-    /// Somebody by name and number.
+    /// Creates a contact from a name and phone number.
     pub fn new(name: impl Into<String>, phone: impl Into<String>) -> Self {
         Self { name: name.into(), phone: phone.into() }
     }
 }
 
 impl Message {
-    /// What it holds. A message of a provider that does not say is a text where it has one.
+    /// Returns the message's content. If the provider did not set it, this is [`Received::Text`]
+    /// for a message with text and [`Received::Other`] otherwise.
     pub fn received(&self) -> Received {
         let found = self.extra.get(FIELD).map(Received::deserialize);
         match found {
@@ -101,7 +105,7 @@ impl Message {
         }
     }
 
-    /// Notes what it holds, for a provider that makes it.
+    /// Sets the message's content. Providers call this when they create a message.
     #[must_use]
     pub fn with_received(mut self, received: &Received) -> Self {
         if *received != Received::Text {
@@ -115,7 +119,7 @@ impl Message {
         self
     }
 
-    /// What was pressed or chosen, if it was.
+    /// Returns the selected button or list row, if the message is a selection.
     pub fn choice(&self) -> Option<Choice> {
         match self.received() {
             Received::Choice(choice) => Some(choice),

@@ -2,33 +2,34 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A part of a text, and how it is shown.
+/// A span of text with uniform formatting.
+#[doc(alias = "Span")]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Run {
-    /// The text.
+    /// The span's text.
     pub text: String,
-    /// In bold letters.
+    /// Whether the text is bold.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub bold: bool,
-    /// In italic letters.
+    /// Whether the text is italic.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub italic: bool,
-    /// As code.
+    /// Whether the text is formatted as code.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub code: bool,
-    /// Where it leads.
+    /// The URL that the text links to, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
-    /// Goes out as it stands where a platform reads marks out of a text: its author may have written some.
-    /// Elsewhere they are kept from being any.
+    /// Whether the text is sent unescaped, so that the platform interprets any markup in it. If
+    /// `false`, markup characters are escaped.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub by_hand: bool,
 }
 
 impl Run {
-    /// A text as it is.
+    /// Creates an unformatted span whose text is displayed literally.
     pub fn plain(text: impl Into<String>) -> Self {
         Self { text: text.into(), ..Self::default() }
     }
@@ -38,7 +39,7 @@ impl Run {
         Self { by_hand: true, ..Self::plain(text) }
     }
 
-    /// Whether it is shown as any text.
+    /// Returns `true` if the span has no formatting and no link.
     pub fn is_plain(&self) -> bool {
         !(self.bold || self.italic || self.code || self.link.is_some())
     }

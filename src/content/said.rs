@@ -6,47 +6,47 @@ use sha2::{Digest, Sha256};
 use super::media::{Media, MediaKind, Source};
 use super::run::Run;
 
-/// The longest id of a button or row, in bytes: what Telegram carries.
+/// The maximum length of a button or row ID in bytes, which is Telegram's limit.
 pub const ID_BYTES_MAX: usize = 64;
 
-/// What a bot says: a text, or more than that. See the [module](super).
+/// The content of an outgoing message. See the [module documentation](crate::content) for examples.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Content {
-    /// The text; beside a picture or a file its caption.
+    /// The message's text, or the caption of its attachment.
     pub text: String,
-    /// The text in parts, where some of them are shown in a way of their own; else empty.
+    /// The text as formatted spans. Empty for plain text.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub runs: Vec<Run>,
-    /// A picture, a recording or a file.
+    /// An attached image, recording or other file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub media: Option<Media>,
-    /// A place.
+    /// A geographic location.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub location: Option<Location>,
-    /// Somebody's name and number.
+    /// A contact's name and phone number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub contact: Option<Contact>,
-    /// What can be pressed.
+    /// The buttons displayed with the message.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub buttons: Vec<Button>,
-    /// What can be chosen from a list that opens.
+    /// An expandable list of choices.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub list: Option<List>,
-    /// A text that the platform has approved.
+    /// A message template approved by the platform.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template: Option<Template>,
-    /// The platform's id of a message that this answers.
+    /// The platform's ID of the message being replied to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quote: Option<String>,
-    /// A form of one platform, as its own JSON.
+    /// A raw, platform-specific JSON payload.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub native: Option<Native>,
-    /// What later messages call this one by, to change it.
+    /// A name by which later messages can edit or delete this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tag: Option<String>,
-    /// What this one does to the message that has its tag.
+    /// The change to apply to the earlier message with the same tag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<Change>,
     /// A question is asked however many answers it has: those that the platform has no room for are
@@ -66,111 +66,111 @@ fn is_false(flag: &bool) -> bool {
     !flag
 }
 
-/// What a message does to an earlier one.
+/// A change to a previously sent message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Change {
-    /// It takes its place.
+    /// Replaces the earlier message.
     Replace,
-    /// It takes it away, and says nothing.
+    /// Deletes the earlier message without sending a new one.
     Delete,
 }
 
-/// A place.
+/// A geographic location.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Location {
-    /// Degrees north.
+    /// The latitude in degrees north.
     pub latitude: f64,
-    /// Degrees east.
+    /// The longitude in degrees east.
     pub longitude: f64,
-    /// What it is called.
+    /// The name of the place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Its address.
+    /// The street address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
 }
 
-/// Somebody's name and number.
+/// A contact's name and phone number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Contact {
-    /// The name.
+    /// The contact's name.
     pub name: String,
-    /// The number, with its country's: `+43 316 123`.
+    /// The phone number with its country code, such as `+43 316 123`.
     #[serde(default)]
     pub phone: String,
 }
 
-/// Something to press.
+/// A button in a message. A string converts to a button with that title.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Button {
-    /// What comes back when it is pressed; of a link nothing does.
+    /// The ID that the bot receives when the user taps the button. Unused for links.
     pub id: String,
-    /// What stands on it.
+    /// The button's label.
     pub title: String,
-    /// Where it leads, if it is a link.
+    /// The URL to open, if this is a link button.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
 }
 
-/// A list that opens.
+/// An expandable list of choices.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct List {
-    /// What opens it.
+    /// The label of the button that opens the list.
     pub opener: String,
-    /// Its sections.
+    /// The list's sections, in order.
     pub sections: Vec<Section>,
 }
 
-/// A part of a [`List`].
+/// A titled group of rows in a [`List`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Section {
-    /// Its title; may be empty where there is one section.
+    /// The section's title. It can be empty if the list has only one section.
     #[serde(default)]
     pub title: String,
-    /// What can be chosen.
+    /// The section's choices, in order.
     pub rows: Vec<Row>,
 }
 
-/// What can be chosen from a [`List`].
+/// One choice in a [`List`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Row {
-    /// What comes back when it is chosen.
+    /// The ID that the bot receives when the user selects the row.
     pub id: String,
-    /// What it says.
+    /// The row's label.
     pub title: String,
-    /// A line below that.
+    /// Secondary text displayed below the title.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
 }
 
-/// A text that the platform has approved beforehand: WhatsApp's way to write first.
+/// A message template approved by the platform. WhatsApp requires one to start a conversation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Template {
-    /// Its name.
+    /// The template's name.
     pub name: String,
-    /// Its language: `en`, `de_AT`.
+    /// The template's language code, such as `en` or `de_AT`.
     pub language: String,
-    /// What stands in the places it leaves open, in order.
+    /// The values for the template's placeholders, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parameters: Vec<String>,
 }
 
-/// A form of one platform, as its own JSON.
+/// A raw JSON payload for one platform.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Native {
-    /// The platform's name, as its [`Platform`] has it: `Telegram`, `WhatsApp`.
+    /// The [name](super::Platform::name) of the platform, such as `Telegram` or `WhatsApp`.
     pub platform: String,
-    /// What its API is given; the chat is added.
+    /// The payload for the platform's API. The provider adds the recipient.
     pub json: serde_json::Value,
 }
 
@@ -181,12 +181,12 @@ impl<T: Into<String>> From<T> for Content {
 }
 
 impl Content {
-    /// A text.
+    /// Creates a plain text message.
     pub fn text(text: impl Into<String>) -> Self {
         text.into().into()
     }
 
-    /// A text in parts that are shown in ways of their own; see [`markup!`](crate::markup).
+    /// Creates a message from formatted spans. See also [`markup!`](crate::markup).
     pub fn runs(runs: Vec<Run>) -> Self {
         let text = runs.iter().map(|run| run.text.as_str()).collect();
         let plain = runs.iter().all(|run| run.by_hand && run.is_plain());
@@ -198,38 +198,42 @@ impl Content {
         Self { media: Some(Media::new(kind, source.into())), ..Self::default() }
     }
 
-    /// A picture: at an address, in a file, or as bytes (see [`Source`]).
+    /// Creates an image message from a URL, a file path or bytes. See [`Source`].
+    #[doc(alias("image", "picture"))]
     pub fn photo(source: impl Into<Source>) -> Self {
         Self::media(MediaKind::Photo, source)
     }
 
-    /// A film; see [`Content::photo`].
+    /// Creates a video message from a URL, a file path or bytes.
     pub fn video(source: impl Into<Source>) -> Self {
         Self::media(MediaKind::Video, source)
     }
 
-    /// Music; see [`Content::photo`].
+    /// Creates an audio message from a URL, a file path or bytes.
     pub fn audio(source: impl Into<Source>) -> Self {
         Self::media(MediaKind::Audio, source)
     }
 
-    /// A voice message; see [`Content::photo`].
+    /// Creates a voice message from a URL, a file path or bytes.
     pub fn voice(source: impl Into<Source>) -> Self {
         Self::media(MediaKind::Voice, source)
     }
 
-    /// Any file; see [`Content::photo`]. [`Content::file_name`] says what it is called.
+    /// Creates a file attachment from a URL, a file path or bytes. Set its name with
+    /// [`Content::file_name`].
+    #[doc(alias("file", "attachment", "upload"))]
     pub fn document(source: impl Into<Source>) -> Self {
         Self::media(MediaKind::Document, source)
     }
 
-    /// A sticker; see [`Content::photo`].
+    /// Creates a sticker from a URL, a file path or bytes.
     pub fn sticker(source: impl Into<Source>) -> Self {
         Self::media(MediaKind::Sticker, source)
     }
 
-    /// What the platform itself has already, by its own id: a `file_id` of Telegram's, a media id of
-    /// Meta's.
+    /// Creates an attachment from a file that the platform already stores, such as a Telegram
+    /// `file_id` or a Meta media ID.
+    #[doc(alias = "known")]
     pub fn from_file_id(kind: MediaKind, id: impl Into<String>) -> Self {
         Self { media: Some(Media::known(kind, id.into())), ..Self::default() }
     }
@@ -239,55 +243,58 @@ impl Content {
         Self::from_file_id(kind, id)
     }
 
-    /// A place, in degrees north and east.
+    /// Creates a location message from a latitude and longitude in degrees.
     pub fn location(latitude: f64, longitude: f64) -> Self {
         let location = Location { latitude, longitude, name: None, address: None };
         Self { location: Some(location), ..Self::default() }
     }
 
-    /// Somebody's name and number.
+    /// Creates a contact message from a name and phone number.
     pub fn contact(name: impl Into<String>, phone: impl Into<String>) -> Self {
         let contact = Contact { name: name.into(), phone: phone.into() };
         Self { contact: Some(contact), ..Self::default() }
     }
 
-    /// A template that the platform has approved, in this language. A platform without templates shows
-    /// [`Content::caption`]'s text instead.
+    /// Creates a message from a template approved by the platform. Platforms without templates
+    /// display the [`caption`](Content::caption) instead.
     pub fn template(name: impl Into<String>, language: impl Into<String>) -> Self {
         let (name, language) = (name.into(), language.into());
         let template = Template { name, language, parameters: Vec::new() };
         Self { template: Some(template), ..Self::default() }
     }
 
-    /// A form of one platform, as its own JSON: `Content::native("Telegram", json!({"method": "sendDice"}))`.
-    /// Elsewhere [`Content::caption`]'s text is shown.
+    /// Creates a raw JSON payload for one platform, such as
+    /// `Content::native("Telegram", json!({"method": "sendDice"}))`. Other platforms display the
+    /// [`caption`](Content::caption) instead.
+    #[doc(alias = "raw")]
     pub fn native(platform: impl Into<String>, json: serde_json::Value) -> Self {
         let native = Native { platform: platform.into(), json };
         Self { native: Some(native), ..Self::default() }
     }
 
-    /// The text beside it.
+    /// Sets the caption of an attachment, or the fallback text of a template or native payload.
     #[must_use]
     pub fn caption(self, text: impl Into<Content>) -> Self {
         let Content { text, runs, .. } = text.into();
         Self { text, runs, ..self }
     }
 
-    /// Adds buttons: titles, or [`Button`]s.
+    /// Adds buttons, given as titles or [`Button`]s.
+    #[doc(alias("keyboard", "quick_replies"))]
     #[must_use]
     pub fn buttons<B: Into<Button>>(mut self, buttons: impl IntoIterator<Item = B>) -> Self {
         self.buttons.extend(buttons.into_iter().map(Into::into));
         self
     }
 
-    /// Adds a button that leads to this address.
+    /// Adds a button that opens `url`.
     #[must_use]
     pub fn link(mut self, title: impl Into<String>, url: impl Into<String>) -> Self {
         self.buttons.push(Button { id: String::new(), title: title.into(), url: Some(url.into()) });
         self
     }
 
-    /// Adds a list that opens under this title.
+    /// Adds a list of choices that opens from a button labeled `opener`.
     #[must_use]
     pub fn list(
         mut self,
@@ -299,7 +306,7 @@ impl Content {
         self
     }
 
-    /// What stands in the places that a template leaves open, in order.
+    /// Adds values for a template's placeholders, in order. Has no effect on other content.
     #[must_use]
     pub fn parameters<P: Into<String>>(mut self, given: impl IntoIterator<Item = P>) -> Self {
         if let Some(template) = &mut self.template {
@@ -308,7 +315,7 @@ impl Content {
         self
     }
 
-    /// What a file is called.
+    /// Sets the attachment's file name. Has no effect without an attachment.
     #[must_use]
     pub fn file_name(mut self, name: impl Into<String>) -> Self {
         if let Some(media) = &mut self.media {
@@ -317,7 +324,7 @@ impl Content {
         self
     }
 
-    /// What a place is called, and its address.
+    /// Sets a location's name and street address. Has no effect on other content.
     #[must_use]
     pub fn place(mut self, name: impl Into<String>, address: impl Into<String>) -> Self {
         if let Some(location) = &mut self.location {
@@ -326,21 +333,23 @@ impl Content {
         self
     }
 
-    /// The platform's id of the message that this answers.
+    /// Sends the message as a reply to the message with this platform ID.
+    #[doc(alias = "reply_to")]
     #[must_use]
     pub fn quoting(mut self, message: impl Into<String>) -> Self {
         self.quote = Some(message.into());
         self
     }
 
-    /// A name for this message, so that a later one can take its place: the newest of that name in its chat.
+    /// Tags the message so that you can edit or delete it later. A tag refers to the chat's most
+    /// recent message with that tag.
     ///
     /// ```
     /// use botmesh::Content;
     ///
     /// let first = Content::text("Looking for a table…").tagged("search");
-    /// let then = Content::text("There are three.").replacing("search");
-    /// let or = Content::deleting("search");
+    /// let edit = Content::text("Three tables are available.").replacing("search");
+    /// let delete = Content::deleting("search");
     /// ```
     #[must_use]
     pub fn tagged(mut self, tag: impl Into<String>) -> Self {
@@ -348,19 +357,24 @@ impl Content {
         self
     }
 
-    /// Takes the place of the message of that tag, and its tag. On a platform that changes no messages, and
-    /// where there is none of that tag, it is said like any other.
+    /// Replaces the message with this tag, and keeps the tag.
+    ///
+    /// If no message has the tag or the platform does not support editing, this is sent as a new
+    /// message.
+    #[doc(alias = "edit")]
     #[must_use]
     pub fn replacing(self, tag: impl Into<String>) -> Self {
         Self { change: Some(Change::Replace), ..self.tagged(tag) }
     }
 
-    /// Takes the message of that tag away. A platform that takes none away keeps it.
+    /// Creates a request to delete the message with this tag. It has no effect if the platform does
+    /// not support deletion.
+    #[doc(alias = "delete")]
     pub fn deleting(tag: impl Into<String>) -> Self {
         Self { change: Some(Change::Delete), ..Self::default().tagged(tag) }
     }
 
-    /// Whether it is a text and nothing else.
+    /// Returns `true` if the content is only plain text.
     pub fn is_plain(&self) -> bool {
         let Self {
             text: _,
@@ -393,7 +407,7 @@ impl Content {
             && !awaits_reply
     }
 
-    /// The text in parts, also where nothing is marked in it.
+    /// Returns the text as spans. Plain text yields a single span.
     pub fn as_runs(&self) -> Vec<Run> {
         match self.runs.is_empty() {
             true => vec![Run::by_hand(self.text.clone())],
@@ -401,7 +415,7 @@ impl Content {
         }
     }
 
-    /// What can be pressed or chosen in it, links left out: (id, title), in order.
+    /// Returns the ID and title of each button and list row, in order, excluding link buttons.
     pub fn choices(&self) -> Vec<(&str, &str)> {
         let buttons = self.buttons.iter().filter(|button| button.url.is_none());
         let buttons = buttons.map(|button| (button.id.as_str(), button.title.as_str()));
@@ -419,14 +433,14 @@ fn id_of(title: &str) -> String {
 }
 
 impl Button {
-    /// A button that sends this id back.
+    /// Creates a button that sends `id` to the bot when tapped.
     pub fn new(id: impl Into<String>, title: impl Into<String>) -> Self {
         Self { id: id.into(), title: title.into(), url: None }
     }
 }
 
 impl<T: Into<String>> From<T> for Button {
-    /// Its title is its id.
+    /// Uses the title as the ID, or a hash of the title if it is too long.
     fn from(title: T) -> Self {
         let title = title.into();
         Self { id: id_of(&title), title, url: None }
@@ -434,19 +448,19 @@ impl<T: Into<String>> From<T> for Button {
 }
 
 impl Section {
-    /// A section of these rows: titles, or [`Row`]s.
+    /// Creates a section from rows, given as titles or [`Row`]s.
     pub fn new<R: Into<Row>>(title: impl Into<String>, rows: impl IntoIterator<Item = R>) -> Self {
         Self { title: title.into(), rows: rows.into_iter().map(Into::into).collect() }
     }
 }
 
 impl Row {
-    /// A row that sends this id back.
+    /// Creates a row that sends `id` to the bot when selected.
     pub fn new(id: impl Into<String>, title: impl Into<String>) -> Self {
         Self { id: id.into(), title: title.into(), description: None }
     }
 
-    /// A line below its title.
+    /// Sets the secondary text displayed below the title.
     #[must_use]
     pub fn description(mut self, text: impl Into<String>) -> Self {
         self.description = Some(text.into());
@@ -455,7 +469,7 @@ impl Row {
 }
 
 impl<T: Into<String>> From<T> for Row {
-    /// Its title is its id.
+    /// Uses the title as the ID, or a hash of the title if it is too long.
     fn from(title: T) -> Self {
         let title = title.into();
         Self { id: id_of(&title), title, description: None }

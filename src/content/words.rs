@@ -2,8 +2,9 @@
 
 use icu_normalizer::DecomposingNormalizerBorrowed;
 
-/// A text without what people vary: case, accents, blanks, and the signs around it. Of a text that has
-/// nothing else, the text.
+/// Normalizes text for comparison by removing case, accents, extra whitespace and surrounding
+/// punctuation. Text that contains only punctuation keeps it.
+#[doc(alias = "normalize")]
 pub fn simplified(text: &str) -> String {
     let nfkd = DecomposingNormalizerBorrowed::new_nfkd();
     let mut simple = String::with_capacity(text.len());
@@ -43,7 +44,8 @@ pub(crate) fn word(text: &str) -> Option<String> {
     (text.len() <= WORD_BYTES_MAX).then(|| simplified(text))
 }
 
-/// Whether two texts are one word, as people type it.
+/// Returns `true` if two texts are equal after [normalization](simplified). Texts longer than 1,024
+/// bytes must match exactly.
 pub fn is_same_word(one: &str, other: &str) -> bool {
     one == other || word(one).is_some_and(|one| word(other) == Some(one))
 }

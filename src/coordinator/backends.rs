@@ -17,19 +17,21 @@ use crate::machine::state::Interruptions;
 use crate::machine::{Admission, Admit};
 use crate::types::{ChatKey, Incarnation, NameError, Prefix, ReplicaId, RowKey, TicketId};
 
-/// The coordinator over a node of a Raft group: `RaftCoordinator::new(node, prefix, options)`.
+/// The coordinator of an embedded Raft node. Create it with
+/// `RaftCoordinator::new(node.as_group(), prefix, options)`.
 pub type RaftCoordinator = GroupCoordinator;
 
-/// The coordinator of a bot that embeds no node, over a connection to a group:
+/// The coordinator of a bot that connects to a remote cluster. Create it with
 /// `RemoteCoordinator::new(remote.as_group(), prefix, options)`. See [`crate::remote`].
 pub type RemoteCoordinator = GroupCoordinator;
 
-/// The coordinator over a hub in this process (guarantee I1). See [`MemoryHub`].
+/// An in-memory coordinator for replicas in one process. See [`MemoryHub`].
 #[derive(Clone, Debug)]
 pub struct MemoryCoordinator(GroupCoordinator);
 
 impl MemoryCoordinator {
-    /// A replica of this name on the hub, in the hub's default prefix, with the default lease.
+    /// Creates a coordinator with the given replica ID, the default namespace and the default
+    /// lease.
     pub fn new(hub: &MemoryHub, replica_id: impl Into<String>) -> Self {
         let options = CoordinatorOptions {
             replica_id: Some(ReplicaId(replica_id.into())),
@@ -38,7 +40,7 @@ impl MemoryCoordinator {
         Self::with(hub, MemoryHub::default_prefix(), options)
     }
 
-    /// A replica on the hub.
+    /// Creates a coordinator with a custom namespace and options.
     pub fn with(hub: &MemoryHub, prefix: Prefix, options: CoordinatorOptions) -> Self {
         Self(GroupCoordinator::new(hub.as_group(), prefix, options))
     }
@@ -52,7 +54,7 @@ impl Deref for MemoryCoordinator {
 }
 
 impl MemoryHub {
-    /// The prefix of those that name none.
+    /// Returns the default namespace, `bot`.
     pub fn default_prefix() -> Prefix {
         let prefix: Result<Prefix, NameError> = Prefix::new("bot");
         prefix.expect("a name of three letters")

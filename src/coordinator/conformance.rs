@@ -1,6 +1,6 @@
-//! What every coordinator must do, as a suite that runs on any of them.
+//! A conformance test suite for [`Coordinator`] implementations.
 //!
-//! It knows the trait only, so it runs unchanged on a Raft group and on memory:
+//! The suite uses only the public traits, so it runs on any backend:
 //!
 //! ```
 //! # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -22,8 +22,8 @@
 //! # })
 //! ```
 //!
-//! Each check gets replicas of its own from `make` (it may close or kill them), in a prefix no
-//! other check uses, or with nothing left in it.
+//! A check can close or kill its replicas. Each call to `make` must therefore return new replicas,
+//! in an unused or empty namespace.
 
 // A failed check is a panic: that is what a test is told by.
 #![allow(clippy::unwrap_used)]
@@ -44,13 +44,13 @@ use crate::types::{ChatKey, TicketId};
 /// Longest a check waits for anything, leases included.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What a suite runs on.
+/// The coordinators and store under test.
 pub struct Rig {
-    /// At least two open coordinators of one prefix.
+    /// At least two open coordinators for the same namespace.
     pub replicas: Vec<Arc<dyn Coordinator>>,
-    /// The store of the same group and prefix: without it no message can be acknowledged.
+    /// A store for the same cluster and namespace. Without it, the journal checks are skipped.
     pub store: Option<Arc<dyn Store>>,
-    /// Kills a replica by its place, releasing nothing, and lets its lease run out.
+    /// Kills the replica at this index without releasing anything, and lets its lease expire.
     pub die: Option<Arc<dyn Fn(usize) + Send + Sync>>,
 }
 
@@ -65,7 +65,7 @@ impl Rig {
     }
 }
 
-/// Runs every check, each on what `make` gives.
+/// Runs every check, each on a new [`Rig`] from `make`.
 pub async fn suite<F, Fut>(make: F)
 where
     F: Fn() -> Fut,
@@ -74,7 +74,7 @@ where
     macro_rules! checks {
         ($($check:ident),* $(,)?) => {$(
             let rig = make().await;
-            assert!(rig.replicas.len() > 1, "one replica has nobody to coordinate with");
+            assert!(rig.replicas.len() > 1, "the suite needs at least two replicas");
             tracing::info!(check = stringify!($check), "coordinator conformance");
             let replicas = rig.replicas.clone();
             $check(rig).await;
@@ -107,7 +107,7 @@ fn chat(what: &str) -> ChatKey {
 async fn wait(replica: &dyn Coordinator, ticket: &mut Ticket) -> Turn {
     let until = replica.clock().now() + PATIENCE;
     let turn = timeout(PATIENCE, replica.wait_turn(ticket, until)).await;
-    turn.expect("the turn comes").unwrap()
+    turn.expect("the turn must be granted").unwrap()
 }
 
 async fn turn(replica: &dyn Coordinator, key: &ChatKey) -> Turn {
@@ -115,7 +115,7 @@ async fn turn(replica: &dyn Coordinator, key: &ChatKey) -> Turn {
     wait(replica, &mut ticket).await
 }
 
-/// Incarnations differ, and are there while the session is.
+/// Checks that each open session has a unique incarnation, and that reopening creates a new one.
 pub async fn a3_every_replica_is_an_incarnation_of_its_own(rig: Rig) {
     let mut seen: Vec<_> = rig.replicas.iter().map(|one| one.incarnation().unwrap()).collect();
     seen.sort_unstable();
@@ -127,11 +127,10 @@ pub async fn a3_every_replica_is_an_incarnation_of_its_own(rig: Rig) {
     assert_eq!(first.incarnation(), None);
     assert!(matches!(first.take_ticket(&chat("x")).await, Err(CoordinationError::Closed)));
     first.open().await.unwrap();
-    assert!(first.incarnation() > before, "it came back as a new incarnation");
+    assert!(first.incarnation() > before, "reopening must create a new incarnation");
 }
 
-/// Tickets taken one after the other through different replicas are granted in that order, and
-/// fences grow.
+/// Checks that turns are granted in ticket order across replicas, with increasing fencing tokens.
 pub async fn b1_turns_go_in_the_order_of_tickets(rig: Rig) {
     let key = chat("order");
     let mut tickets = Vec::new();
@@ -139,7 +138,10 @@ pub async fn b1_turns_go_in_the_order_of_tickets(rig: Rig) {
         let replica = nth % rig.replicas.len();
         tickets.push((replica, rig.replica(replica).take_ticket(&key).await.unwrap()));
     }
-    assert!(tickets.is_sorted_by(|(_, a), (_, b)| a.id() < b.id()), "numbers grow in the queue");
+    assert!(
+        tickets.is_sorted_by(|(_, a), (_, b)| a.id() < b.id()),
+        "ticket IDs must increase in queue order"
+    );
     let granted = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let mut waiters = tokio::task::JoinSet::new();
     // The last ticket waits first: the order is the queue's, not that of waiting.
@@ -159,7 +161,7 @@ pub async fn b1_turns_go_in_the_order_of_tickets(rig: Rig) {
     assert!(granted.is_sorted_by(|a, b| a.0 < b.0 && a.1 < b.1), "{granted:?}");
 }
 
-/// Whatever the interleaving, turns of one chat never overlap.
+/// Checks that turns for one chat never overlap.
 pub async fn b1_a_chat_has_one_holder_at_a_time(rig: Rig) {
     let (key, inside, fence) =
         (chat("one"), Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
@@ -170,7 +172,7 @@ pub async fn b1_a_chat_has_one_holder_at_a_time(rig: Rig) {
         workers.spawn(async move {
             for round in 0..10 {
                 let turn = turn(&*replica, &key).await;
-                assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two hold {key}");
+                assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two replicas hold {key}");
                 let before = fence.swap(turn.fence().0, Ordering::SeqCst);
                 assert!(before < turn.fence().0, "fences grow");
                 tokio::task::yield_now().await;
@@ -186,7 +188,7 @@ pub async fn b1_a_chat_has_one_holder_at_a_time(rig: Rig) {
     }
 }
 
-/// A held chat keeps no other waiting.
+/// Checks that holding one chat's turn does not block other chats.
 pub async fn b1_chats_do_not_wait_for_each_other(rig: Rig) {
     let held = turn(rig.replica(0), &chat("held")).await;
     let other = turn(rig.replica(1), &chat("other")).await;
@@ -194,8 +196,7 @@ pub async fn b1_chats_do_not_wait_for_each_other(rig: Rig) {
     other.check().unwrap();
 }
 
-/// A ticket dropped before its turn does not hold up the one behind; dropped with its grant on the
-/// way, it releases.
+/// Checks that dropping a ticket does not block the queue, even if its turn was already granted.
 pub async fn b4_a_withdrawn_ticket_is_passed_over(rig: Rig) {
     let key = chat("withdrawn");
     let first = turn(rig.replica(0), &key).await;
@@ -210,8 +211,8 @@ pub async fn b4_a_withdrawn_ticket_is_passed_over(rig: Rig) {
     let _last = turn(rig.replica(0), &key).await;
 }
 
-/// A wait that ends says whose turn it is, under which fence, and for how long it waited; the
-/// ticket keeps its place.
+/// Checks that a timed-out wait reports the current holder and fencing token, and that the ticket
+/// keeps its position.
 pub async fn b4_waiting_in_vain_names_the_holder(rig: Rig) {
     let key = chat("vain");
     let held = turn(rig.replica(0), &key).await;
@@ -228,13 +229,13 @@ pub async fn b4_waiting_in_vain_names_the_holder(rig: Rig) {
             assert_eq!((holder, fence), (Some(held.incarnation()), Some(held.fence())));
             assert!(said.contains(&key.to_string()), "{said}");
         }
-        other => panic!("a wait that ended was answered {other:?}"),
+        other => panic!("a timed-out wait returned {other:?}"),
     }
     held.release().await.unwrap();
     wait(replica, &mut ticket).await.release().await.unwrap();
 }
 
-/// A grant says who held the chat before, and nobody for a chat that is new.
+/// Checks that a turn reports the chat's previous holder, or none for a new chat.
 pub async fn c2_a_grant_names_the_holder_before(rig: Rig) {
     let key = chat("before");
     let mut before = None;
@@ -246,7 +247,7 @@ pub async fn c2_a_grant_names_the_holder_before(rig: Rig) {
     }
 }
 
-/// One replica gets the lead, the others get nothing, until it is released.
+/// Checks that only one replica holds a leader lease until it is released.
 pub async fn f3_a_lead_has_one_holder(rig: Rig) {
     let name = chat("job").to_string();
     let first = rig.replica(0).try_lead(&name).await.unwrap().expect("it is free");
@@ -261,7 +262,8 @@ pub async fn f3_a_lead_has_one_holder(rig: Rig) {
     let _turn = turn(rig.replica(0), &name.parse().unwrap()).await;
 }
 
-/// A campaign waits for its lead; one that is given up leaves no place behind.
+/// Checks that a campaign waits for the leader lease, and that a canceled campaign leaves the
+/// queue.
 pub async fn f3_a_campaign_gets_the_lead_when_it_is_free(rig: Rig) {
     let name = chat("job").to_string();
     let first = rig.replica(0).try_lead(&name).await.unwrap().expect("it is free");
@@ -278,11 +280,12 @@ pub async fn f3_a_campaign_gets_the_lead_when_it_is_free(rig: Rig) {
     let lost = first.lost();
     first.release().await.unwrap();
     assert_eq!(timeout(PATIENCE, lost).await.unwrap(), LostReason::SteppedDown);
-    let lead = timeout(PATIENCE, campaign).await.expect("the lead comes").unwrap().unwrap();
+    let lead =
+        timeout(PATIENCE, campaign).await.expect("the lease must be granted").unwrap().unwrap();
     lead.check().unwrap();
 }
 
-/// A turn that was revoked is lost for whoever asks and whoever waits; the session goes on.
+/// Checks that a revoked turn reports its loss, and that the session stays usable.
 pub async fn h1_a_revoked_turn_no_longer_acts(rig: Rig) {
     let key = chat("revoked");
     let first = turn(rig.replica(0), &key).await;
@@ -315,7 +318,7 @@ fn tickets(admissions: &[Admission]) -> Vec<TicketId> {
 
 async fn journaled(replica: &dyn Coordinator) -> JournaledTurn {
     let next = timeout(PATIENCE, replica.next_journaled()).await;
-    next.expect("an admitted message gets its turn").expect("the replica is open")
+    next.expect("an admitted message must get a turn").expect("the replica is open")
 }
 
 async fn done(store: &dyn Store, turn: &Turn) {
@@ -323,8 +326,8 @@ async fn done(store: &dyn Store, turn: &Turn) {
     store.commit(Authority::Turn(turn), ops).await.unwrap();
 }
 
-/// Every message comes out once, its chat's in order, at the replica that admitted it; a duplicate
-/// does not.
+/// Checks that the admitting replica receives each message once, in order per chat, without
+/// duplicates.
 pub async fn b9_admitted_messages_come_out_once_and_in_order(rig: Rig) {
     let Some(store) = rig.journal() else { return };
     let keys: Vec<ChatKey> = (0..3).map(|_| chat("admitted")).collect();
@@ -346,7 +349,8 @@ pub async fn b9_admitted_messages_come_out_once_and_in_order(rig: Rig) {
     assert_eq!(seen, expected);
 }
 
-/// A replica that closes hands on what it held and what waited, without waiting for its lease.
+/// Checks that closing a replica releases its leases and tickets without waiting for them to
+/// expire.
 pub async fn a7_closing_passes_everything_on_at_once(rig: Rig) {
     let (key, name) = (chat("closing"), chat("job").to_string());
     let held = turn(rig.replica(0), &key).await;
@@ -360,15 +364,15 @@ pub async fn a7_closing_passes_everything_on_at_once(rig: Rig) {
     let until = rig.replica(1).clock().now() + PATIENCE;
     let at_once = Duration::from_secs(5);
     let next = timeout(at_once, rig.replica(1).wait_turn(&mut next, until)).await;
-    let next = next.expect("not after a lease").unwrap();
+    let next = next.expect("the turn must not wait for the lease to expire").unwrap();
     assert_eq!(next.previous_holder(), Some(held.incarnation()));
     assert!(rig.replica(1).try_lead(&name).await.unwrap().is_some());
     assert!(rig.replica(0).next_journaled().await.is_none(), "closed");
     drop(queued);
 }
 
-/// What a killed replica held and had queued passes on; its journaled messages come out elsewhere,
-/// in their places; it acts no more itself.
+/// Checks that a killed replica loses its leases, and that other replicas take over its turns and
+/// journaled messages in order.
 pub async fn e2_what_a_dead_replica_held_passes_on(rig: Rig) {
     let Some(die) = rig.die.clone() else { return };
     let (key, name) = (chat("dead"), chat("job").to_string());
@@ -404,5 +408,5 @@ pub async fn e2_what_a_dead_replica_held_passes_on(rig: Rig) {
         seen.push(turn.ticket());
         done(store, &turn).await;
     }
-    assert_eq!(seen, admitted, "in their places");
+    assert_eq!(seen, admitted, "the order must be preserved");
 }

@@ -73,8 +73,8 @@ pub(crate) async fn run(shared: Arc<CoordinatorState>) {
     if shared.lease < LEASE_SHORT {
         tracing::warn!(
             lease = ?shared.lease,
-            "a lease this short can end while the group elects a leader or a machine is busy: its \
-             holder then loses its turns and comes back; from 3 s on it survives both"
+            "this lease can expire during a leader election or under load, which makes the \
+                 replica lose its turns; use a lease of at least 3 s"
         );
     }
     let mut namesakes = Namesakes::default();
@@ -121,7 +121,7 @@ async fn open(shared: &Arc<CoordinatorState>) -> Opened {
                 replica = %shared.replica,
                 waited = ?(shared.clock.now() - began),
                 trouble = shared.trouble().map(tracing::field::display),
-                "cannot open a session yet: the group does not answer; still trying"
+                "cannot open a session because the cluster is not responding; retrying"
             );
         }
     };
@@ -129,7 +129,9 @@ async fn open(shared: &Arc<CoordinatorState>) -> Opened {
         loop {
             match open_once(shared).await {
                 Ok(opened) => return opened,
-                Err(fault) => tracing::debug!(prefix = %shared.prefix, fault, "no session yet"),
+                Err(fault) => {
+                    tracing::debug!(prefix = %shared.prefix, fault, "failed to open a session; retrying")
+                }
             }
             shared.clock.sleep_until(shared.clock.now() + PAUSE_MAX).await;
         }
@@ -160,7 +162,7 @@ async fn open_once(shared: &Arc<CoordinatorState>) -> Result<Opened, String> {
     let reply = shared.execute(command, deadline).await.map_err(|fault| fault.to_string())?;
     let Reply::Session { session: incarnation, lease_ms, .. } = reply else {
         shared.note(Some(Unavailable::NotServing { why: format!("{reply:?}") }));
-        return Err(format!("the group refused: {reply:?}"));
+        return Err(format!("the cluster rejected the session: {reply:?}"));
     };
     let length = Duration::from_millis(lease_ms);
     let events = shared.group.wakeups().session(incarnation);
@@ -179,7 +181,7 @@ async fn serve(shared: &Arc<CoordinatorState>, opened: Opened, namesakes: &mut N
     let incarnation = session.incarnation();
     namesakes
         .opened(incarnation, &read_session(&*shared.group, |reads| reads.namesakes(incarnation)));
-    tracing::info!(prefix = %shared.prefix, replica = %shared.replica, %incarnation, "session open");
+    tracing::info!(prefix = %shared.prefix, replica = %shared.replica, %incarnation, "session opened");
     let inherited = outboxes::inherit(shared, incarnation);
     shared.enter(Phase::Open(session.clone()));
     shared.tell(CoordinatorEvent::Opened { incarnation });
@@ -211,7 +213,7 @@ async fn serve(shared: &Arc<CoordinatorState>, opened: Opened, namesakes: &mut N
         }
         return After::Stop;
     };
-    tracing::warn!(prefix = %shared.prefix, %incarnation, ?reason, "session lost; opening another");
+    tracing::warn!(prefix = %shared.prefix, %incarnation, ?reason, "session lost; opening a new one");
     shared.enter(Phase::Opening);
     shared.tell(CoordinatorEvent::Lost { incarnation, reason });
     // Others need not wait for the lease to run out. No harm where it comes late: it names only
@@ -241,7 +243,7 @@ async fn close(shared: &CoordinatorState, closing: Command, within: Duration) {
         };
         match answer {
             Ok(_) => return,
-            Err(fault) => tracing::debug!(?closing, %fault, "closing the session failed"),
+            Err(fault) => tracing::debug!(?closing, %fault, "failed to close the session"),
         }
         shared.clock.sleep_until((shared.clock.now() + PAUSE_MAX).min(deadline)).await;
         if shared.clock.now() >= deadline {
@@ -400,7 +402,7 @@ async fn renew_once(
         match answer {
             Ok(reply) => return Ok(reply),
             Err(fault) => {
-                tracing::debug!(%session, seq, %fault, "renewal has no answer; asking again");
+                tracing::debug!(%session, seq, %fault, "lease renewal failed; retrying");
                 shared.clock.sleep_until(shared.clock.now() + pause(length)).await;
             }
         }
@@ -486,13 +488,13 @@ async fn requeue(
             Ok(Reply::Ticket { ticket, .. }) => take.answered_for_oldest(ticket),
             Ok(other) => {
                 // Whoever waits is told that its turn is lost.
-                tracing::warn!(?other, "a message's turn ended before it, and it got no ticket");
+                tracing::warn!(?other, "failed to requeue a message after its turn ended");
                 session.refuse_stranded(&queue);
             }
             // A ticket that was taken after all is an orphan. The next is asked for later, and until
             // then nobody else does.
             Err(fault) => {
-                tracing::debug!(%fault, "a ticket has no answer; asking again");
+                tracing::debug!(%fault, "ticket request failed; retrying");
                 shared.clock.sleep_until(shared.clock.now() + pause(lease)).await;
                 drop(take);
             }
@@ -536,7 +538,7 @@ async fn release(
         match outcome {
             Ok(reply) => break reply,
             Err(fault) => {
-                tracing::debug!(%ticket, %fault, "a release has no answer; asking again");
+                tracing::debug!(%ticket, %fault, "release failed; retrying");
                 shared.clock.sleep_until(shared.clock.now() + pause(lease)).await;
             }
         }
@@ -562,7 +564,7 @@ fn released(ticket: TicketId, key: String, reply: &Reply) -> Result<(), Coordina
         | Reply::NotYours
         | Reply::Refused(Refusal::Fenced { .. }) => Ok(()),
         other => {
-            tracing::error!(%ticket, ?other, "a release was answered with what it cannot be");
+            tracing::error!(%ticket, ?other, "unexpected response to a release");
             Err(CoordinationError::OutcomeUnknown { why: format!("{other:?}") })
         }
     }

@@ -2,66 +2,66 @@
 
 use crate::types::{Fence, Incarnation, TicketId};
 
-/// Why a right was lost (guarantee H1).
+/// The reason that a turn, leader lease or session was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum LostReason {
-    /// The session was given up, or expired.
+    /// The session expired or was abandoned.
     Expired,
-    /// Somebody newer wrote or holds.
+    /// A newer holder took over, or wrote newer data.
     Superseded,
-    /// It was stepped down from on purpose.
+    /// The holder released it voluntarily.
     SteppedDown,
-    /// The step ran longer than `settle`.
+    /// A step exceeded the [step timeout](crate::bot::Coordination::step_timeout).
     Settled,
 }
 
-/// Why the group could not say.
+/// The cause of a [`CoordinationError::Unavailable`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum UnavailableCause {
-    /// It did not come in time.
+    /// The wait timed out.
     Timeout,
-    /// A majority does not answer.
+    /// A majority of the voters is unreachable.
     NoQuorum,
 }
 
-/// What goes wrong in coordination.
+/// An error from a [`Coordinator`](super::Coordinator).
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum CoordinationError {
-    /// A turn or an answer did not come.
-    #[error("no turn for {key}: {cause:?} after {age_ms} ms, {}; {advice}", held(*holder, *fence))]
+    /// A turn or a response from the cluster did not arrive in time.
+    #[error("failed to acquire {key}: {cause:?} after {age_ms} ms, {}; {advice}", held(*holder, *fence))]
     Unavailable {
-        /// Which of the two.
+        /// Whether the wait timed out or the cluster lost its quorum.
         cause: UnavailableCause,
-        /// The chat or lead, where there is one.
+        /// The chat key or the name of the leader lease, if any.
         key: String,
-        /// Who holds it.
+        /// The session that holds it or is first in its queue, if known.
         holder: Option<Incarnation>,
-        /// Under which fence.
+        /// The holder's fencing token, if known.
         fence: Option<Fence>,
-        /// How long was waited, in ms.
+        /// The time spent waiting, in milliseconds.
         age_ms: u64,
-        /// What to do.
+        /// A suggested fix.
         advice: String,
     },
-    /// The session is gone, and all it held.
-    #[error("the lease under which {key} was held is lost ({reason:?}); work under it must stop")]
+    /// The session ended, so all its turns and leader leases are lost.
+    #[error("the lease for {key} was lost ({reason:?}); stop the work that depends on it")]
     LeaseLost {
-        /// The chat or lead.
+        /// The chat key or the name of the leader lease.
         key: String,
-        /// Why.
+        /// The reason that the lease was lost.
         reason: LostReason,
     },
-    /// It may have been done or not.
-    #[error("outcome unknown: {why}")]
+    /// The operation may or may not have been applied.
+    #[error("the outcome of the operation is unknown: {why}")]
     OutcomeUnknown {
-        /// Why.
+        /// The reason that no confirmation arrived.
         why: String,
     },
-    /// Too much is waiting; nothing was done.
-    #[error("overloaded: {why}; try again later")]
+    /// A queue or limit is full. The operation was not applied.
+    #[error("overloaded: {why}; retry later")]
     Overloaded {
-        /// Which bound.
+        /// The limit that was reached.
         why: String,
     },
     /// The coordinator is not open.
@@ -71,60 +71,66 @@ pub enum CoordinationError {
 
 fn held(holder: Option<Incarnation>, fence: Option<Fence>) -> String {
     match (holder, fence) {
-        (Some(holder), Some(fence)) => format!("held by incarnation {holder} under fence {fence}"),
-        (Some(first), None) => format!("incarnation {first} is first in line"),
-        (None, _) => "nobody holds it".to_owned(),
+        (Some(holder), Some(fence)) => {
+            format!("held by session {holder} with fencing token {fence}")
+        }
+        (Some(first), None) => format!("session {first} is first in the queue"),
+        (None, _) => "no known holder".to_owned(),
     }
 }
 
 impl CoordinationError {
-    /// Whether asking again may help.
+    /// Returns `true` if retrying the operation may succeed.
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Unavailable { .. } | Self::Overloaded { .. })
     }
 }
 
-/// What a coordinator tells (a part of guarantee H1; the bot adds its own).
+/// An event reported by [`Coordinator::events`](super::Coordinator::events).
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum CoordinatorEvent {
-    /// A session is open.
+    /// A session was opened.
     Opened {
-        /// Its incarnation.
+        /// The session's ID.
         incarnation: Incarnation,
     },
-    /// The session was given up or ended; all its turns and leads are lost.
+    /// The session ended, so all its turns and leader leases are lost.
     Lost {
-        /// Its incarnation.
+        /// The session's ID.
         incarnation: Incarnation,
-        /// Why.
+        /// The reason that the session ended.
         reason: LostReason,
     },
-    /// Another live incarnation runs under this replica id (guarantee A3): the older of the two renewed
-    /// after the newer had opened. Sessions this very process left behind do not count.
+    /// Another live process uses this replica's ID.
+    ///
+    /// This is detected when the older of two sessions is renewed after the newer one has opened.
+    /// Sessions left behind by this process do not count.
     ReplicaIdShared {
-        /// The other.
+        /// The other process's session.
         other: Incarnation,
     },
-    /// A chat's outbox came to this incarnation from one that died or was lost: whether its first
-    /// unsent reply went out is unknown. `OutboxReady` follows. It is missed while there is no connection to
-    /// a node, or the node catches up by a snapshot; [`crate::store::Store::unsent_replies`] is exact.
+    /// This session took over a chat's outbox from a session that ended. The first unsent reply may
+    /// already have been delivered. An `OutboxReady` event follows.
+    ///
+    /// This event can be missed while no node is connected, or while the node catches up from a
+    /// snapshot. [`Store::unsent_replies`](crate::store::Store::unsent_replies) is always accurate.
     OutboxAdopted {
-        /// The chat's canonical string.
+        /// The chat key, as a string.
         chat: String,
     },
-    /// A chat's outbox has something this incarnation is to send.
+    /// A chat's outbox has replies that this session must send.
     OutboxReady {
-        /// The chat's canonical string.
+        /// The chat key, as a string.
         chat: String,
     },
-    /// A message was given up after its last attempt.
+    /// A message was dead-lettered after its last attempt.
     DeadLettered {
-        /// The chat's canonical string.
+        /// The chat key, as a string.
         chat: String,
-        /// The ticket it had.
+        /// The message's ticket.
         ticket: TicketId,
-        /// The message's id.
+        /// The message's ID.
         id: String,
     },
 }

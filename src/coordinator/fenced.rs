@@ -54,11 +54,11 @@ pub(crate) async fn admit(
         Ok(Reply::Full(limit)) if alone => Ok(vec![Admission::Full(limit)]),
         Ok(Reply::Full(limit) | Reply::Refused(Refusal::Full { limit, .. })) => Err(full(limit)),
         Ok(other) => {
-            let why = format!("an admission was answered with {other:?}");
+            let why = format!("unexpected response to an admission: {other:?}");
             Err(CoordinationError::OutcomeUnknown { why })
         }
         Err(ExecuteError::NotExecuted(Unavailable::Overloaded { waiting })) => {
-            let why = format!("{waiting} commands wait at this node");
+            let why = format!("{waiting} commands are queued on this node");
             Err(CoordinationError::Overloaded { why })
         }
         Err(ExecuteError::NotExecuted(why)) => {
@@ -71,5 +71,5 @@ pub(crate) async fn admit(
 }
 
 fn full(limit: Limit) -> CoordinationError {
-    CoordinationError::Overloaded { why: format!("the group is at its limit of {limit:?}") }
+    CoordinationError::Overloaded { why: format!("the cluster reached its {limit:?} limit") }
 }

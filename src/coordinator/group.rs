@@ -21,9 +21,10 @@ use crate::machine::{Admission, Admit, Command, Interruptions, QueueKind, Reply}
 use crate::task;
 use crate::types::{ChatKey, Incarnation, Prefix, ReplicaId, RowKey, TicketId};
 
-/// A replica's coordinator over a group. Cheap to clone: clones are the same replica.
+/// A [`Coordinator`] backed by a cluster. Cheap to clone; all clones are the same replica.
 ///
-/// The last clone dropped without [`Coordinator::close`] leaves the session to its lease.
+/// If you drop the last clone without calling [`Coordinator::close`], the session stays open until
+/// its lease expires.
 #[derive(Clone)]
 pub struct GroupCoordinator {
     shared: Arc<CoordinatorState>,
@@ -68,7 +69,8 @@ impl fmt::Debug for GroupCoordinator {
 }
 
 impl GroupCoordinator {
-    /// A coordinator of this prefix; open it before use.
+    /// Creates a coordinator for the namespace `prefix`. Call [`Coordinator::open`] before you use
+    /// it.
     pub fn new(group: Arc<dyn Group>, prefix: Prefix, options: CoordinatorOptions) -> Self {
         let (shared, handed) = CoordinatorState::new(group, prefix, options);
         let shared = Arc::new(shared);
@@ -80,13 +82,13 @@ impl GroupCoordinator {
         Self { shared, owner: Arc::new(owner) }
     }
 
-    /// The replica dies, as a killed process would: it stops renewing and acts no more; nothing is
-    /// released, and the group finds out when the lease ends.
+    /// Simulates a process crash. The replica stops renewing its session and releases nothing, so
+    /// the cluster notices only when the lease expires.
     pub fn crash(&self) {
         self.owner.stop(LostReason::Expired);
     }
 
-    /// The group it stands on.
+    /// Returns the cluster that backs this coordinator.
     pub fn group(&self) -> &Arc<dyn Group> {
         &self.shared.group
     }
@@ -160,7 +162,7 @@ impl Coordinator for GroupCoordinator {
         match self.shared.take(queue, false, deadline).await? {
             Some(place) => Ok(Ticket::new(key.clone(), place)),
             None => Err(CoordinationError::OutcomeUnknown {
-                why: "the group answered as if the ticket had been wanted only if free".to_owned(),
+                why: "unexpected response: the cluster did not queue the ticket".to_owned(),
             }),
         }
     }
@@ -204,15 +206,15 @@ impl Coordinator for GroupCoordinator {
                     session.lease.end(LostReason::Expired);
                 }
                 Ok(Reply::Full(limit)) => {
-                    let why = format!("the group is at its limit of {limit:?}");
+                    let why = format!("the cluster reached its {limit:?} limit");
                     return Err(CoordinationError::Overloaded { why });
                 }
                 Ok(other) => {
-                    let why = format!("an admission was answered with {other:?}");
+                    let why = format!("unexpected response to an admission: {other:?}");
                     return Err(CoordinationError::OutcomeUnknown { why });
                 }
                 Err(ExecuteError::NotExecuted(Unavailable::Overloaded { waiting })) => {
-                    let why = format!("{waiting} commands wait at this node");
+                    let why = format!("{waiting} commands are queued on this node");
                     return Err(CoordinationError::Overloaded { why });
                 }
                 Err(ExecuteError::OutcomeUnknown(why)) => {
@@ -266,7 +268,7 @@ impl Coordinator for GroupCoordinator {
                 Err(fault) => {
                     // It was admitted under that name by other means than a bot's; give it back
                     // until it is a dead letter.
-                    tracing::error!(name = %queue.name, %fault, "a journaled message has no chat");
+                    tracing::error!(name = %queue.name, %fault, "a journaled message has an invalid chat key");
                     drop(Lead::new(queue.name.clone(), queue, ticket, grant, lease));
                 }
             }

@@ -28,7 +28,7 @@ macro_rules! guard {
     ($(#[$doc:meta])* $name:ident, $key:ty) => {
         $(#[$doc])*
         #[derive(Debug)]
-        #[must_use = "dropping it gives it back"]
+        #[must_use = "dropping the guard releases the lease"]
         pub struct $name {
             key: $key,
             queue: QueueKey,
@@ -65,17 +65,17 @@ macro_rules! guard {
                 }
             }
 
-            /// What it is for.
+            /// Returns the chat key or name that this lease is for.
             pub fn key(&self) -> &$key {
                 &self.key
             }
 
-            /// Its place in the queue.
+            /// Returns the ID of the ticket for which this lease was granted.
             pub fn ticket(&self) -> TicketId {
                 self.ticket
             }
 
-            /// Its fence.
+            /// Returns the fencing token.
             pub fn fence(&self) -> Fence {
                 self.fence
             }
@@ -85,18 +85,19 @@ macro_rules! guard {
                 &self.queue
             }
 
-            /// The incarnation that holds it.
+            /// Returns the session that holds this lease.
             pub fn incarnation(&self) -> Incarnation {
                 self.lease.incarnation()
             }
 
-            /// Who held it before; anything but this incarnation (also `None`) means that memory
-            /// of it is stale.
+            /// Returns the session that held this lease before. Unless that is the current session,
+            /// treat any data cached in memory as stale.
             pub fn previous_holder(&self) -> Option<Incarnation> {
                 self.previous
             }
 
-            /// Whether it may still be acted upon. Ask at every act.
+            /// Returns an error if the lease is no longer valid. Call this before every action that
+            /// depends on it.
             pub fn check(&self) -> Result<(), LostReason> {
                 if let Some(reason) = *self.revoked.borrow() {
                     return Err(reason);
@@ -104,28 +105,30 @@ macro_rules! guard {
                 self.lease.check()
             }
 
-            /// No act under it may take longer than until then (lease rule 7). A renewal moves
-            /// it on.
+            /// Returns the deadline by which actions under this lease must finish. Each renewal
+            /// extends it.
             pub fn valid_until(&self) -> BootInstant {
                 self.lease.until()
             }
 
-            /// Ends the right to act, here and now; the release follows when the guard goes.
+            /// Invalidates the lease locally and immediately. It is released when the guard is
+            /// dropped.
             pub fn revoke(&self, reason: LostReason) {
                 revoke(&self.revoked, reason);
             }
 
-            /// Ends the right to act and gives it back at once, though the guard lives on: for what
-            /// cannot be made to let go of it (turn rule 9).
+            /// Invalidates and releases the lease immediately, without dropping the guard. Use this
+            /// if the code that owns the guard is stuck.
             pub fn abandon(&self, reason: LostReason) {
                 self.revoke(reason);
                 self.give_back(None);
             }
 
-            /// Resolves when it is lost (the group cannot give it to another before), or with
-            /// [`LostReason::SteppedDown`] when the guard is gone. Asks the clock at each poll:
-            /// first in a `biased` select, it ends what stands behind it before that goes on after
-            /// a suspend.
+            /// Waits until the lease is lost, which always happens before the cluster grants it to
+            /// another replica. Yields [`LostReason::SteppedDown`] if the guard is dropped.
+            ///
+            /// The future checks the clock on every poll. Put it first in a `biased` `select!`, so
+            /// that it cancels the other branches before they can run after a system suspend.
             pub fn lost(&self) -> impl Future<Output = LostReason> + Send + use<> {
                 let mut revoked = self.revoked.subscribe();
                 let lease = self.lease.clone();
@@ -148,7 +151,8 @@ macro_rules! guard {
                 }
             }
 
-            /// Gives it back and returns once the group has. Dropping does the same unwatched.
+            /// Releases the lease and waits for the cluster to confirm. Dropping the guard also
+            /// releases it, but does not wait.
             pub async fn release(self) -> Result<(), CoordinationError> {
                 let (answer, answered) = oneshot::channel();
                 self.give_back(Some(answer));
@@ -192,7 +196,7 @@ macro_rules! guard {
 }
 
 guard! {
-    /// The right to act for one chat, under one fence.
+    /// An exclusive lease on one chat. Dropping it releases the turn.
     Turn, ChatKey
 }
 
@@ -212,13 +216,13 @@ impl Turn {
         self
     }
 
-    /// Which message under its fence this turn is for, from 0; more than 0 only where the turn
-    /// stayed here for a message without a ticket of its own (guarantee B10).
+    /// Returns the zero-based index of this message among those handled with the same ticket. It is
+    /// above zero only for a [sticky](super::Sticky) turn.
     pub fn nth(&self) -> u64 {
         self.home.as_ref().map_or(0, StickyHandle::nth)
     }
 
-    /// How much was said under its fence before, by this replica (guarantee N5 `turn_seq`).
+    /// Returns the number of replies that this replica has already sent with this fencing token.
     pub fn said_before(&self) -> u64 {
         self.home.as_ref().map_or(0, StickyHandle::said)
     }
@@ -256,9 +260,11 @@ impl Turn {
         self.is_uncertain() || !self.home.as_ref().is_some_and(stays)
     }
 
-    /// The work under it is done, cleanly and whole, having said this much under the fence. It
-    /// stays with this replica for the chat's next message where that may be (guarantee B10), and is
-    /// given back where not. This guard acts no more.
+    /// Finishes the turn successfully and invalidates this guard. `said` is the total number of
+    /// replies sent with its fencing token.
+    ///
+    /// If possible, the replica [retains](super::Sticky) the turn for the chat's next message.
+    /// Otherwise, the turn is released.
     pub fn keep(&self, said: u64) {
         if self.check().is_ok()
             && !self.is_uncertain()
@@ -276,7 +282,8 @@ impl Turn {
 }
 
 guard! {
-    /// The right to one named job or transport, under one fence.
+    /// A named leader lease, which lets one replica run a job or provider. Dropping it releases the
+    /// lease.
     Lead, String
 }
 
@@ -287,9 +294,9 @@ impl Lead {
     }
 }
 
-/// A place in a chat's queue. Dropped before its turn came, it is withdrawn.
+/// A position in a chat's queue. Dropping it before its turn is granted leaves the queue.
 #[derive(Debug)]
-#[must_use = "dropping it withdraws it"]
+#[must_use = "dropping the ticket leaves the queue"]
 pub struct Ticket {
     key: ChatKey,
     place: QueuePosition,
@@ -300,12 +307,12 @@ impl Ticket {
         Self { key, place }
     }
 
-    /// The chat.
+    /// Returns the chat's key.
     pub fn key(&self) -> &ChatKey {
         &self.key
     }
 
-    /// Its number.
+    /// Returns the ticket's ID.
     pub fn id(&self) -> TicketId {
         self.place.ticket()
     }

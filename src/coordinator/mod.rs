@@ -1,9 +1,34 @@
-//! Sessions, turns and leads: who may act for a chat or a job, as a bot meets it.
+//! Sessions, per-chat turns and leader election.
 //!
-//! Duties of a caller, in order: [`Coordinator::open`]; then take tickets, admit messages, campaign;
-//! act only while [`Turn::check`] says so, asked again at every act (lease rule 4); release;
-//! [`Coordinator::close`]. The carrier opens a session, renews it every lease / 3, gives it up
-//! before the group can end it, and comes back by itself under a new [`Incarnation`].
+//! A [`Coordinator`] decides which replica may act. A [`Turn`] is an exclusive lease on a chat, and
+//! a [`Lead`] is a named leader lease. Both belong to the replica's session and are lost when it
+//! ends.
+//!
+//! A [`Bot`](crate::Bot) drives its coordinator for you. To use one directly, open it, acquire a
+//! turn or leader lease, check the lease before every action, and close the coordinator when you
+//! are done:
+//!
+//! ```
+//! use botmesh::coordinator::{Coordinator, MemoryCoordinator};
+//! use botmesh::group::MemoryHub;
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> botmesh::Result {
+//! let coordinator = MemoryCoordinator::new(&MemoryHub::new(), "a");
+//! coordinator.open().await?;
+//!
+//! let lead = coordinator.campaign("report").await?;
+//! if lead.check().is_ok() {
+//!     println!("leading with fencing token {}", lead.fence());
+//! }
+//! lead.release().await?;
+//!
+//! coordinator.close().await?;
+//! # Ok(()) }
+//! ```
+//!
+//! The coordinator renews its session three times per lease period. If renewals fail, it abandons
+//! the session before the cluster can expire it, and then opens a new [`Incarnation`].
 
 pub(crate) mod backends;
 #[cfg(any(test, feature = "test-util"))]
@@ -44,69 +69,74 @@ pub use worker_liveness::WorkerLiveness;
 #[doc(hidden)]
 pub use worker_liveness::WorkerLiveness as Pulse;
 
-/// A granted turn for a journaled message, its own or one of a dead replica.
+/// A journaled message together with its granted turn. The message may have been taken over from a
+/// failed replica.
 #[derive(Debug)]
 pub struct JournaledTurn {
-    /// The turn. Its ticket is the message's.
+    /// The turn, which has the message's ticket.
     pub turn: Turn,
-    /// The message.
+    /// The message's journal record.
     pub record: JournalRecord,
 }
 
-/// Who may act.
+/// Manages a replica's session, and grants it turns and leader leases. See the [module
+/// documentation](self) for an example.
 #[async_trait]
 pub trait Coordinator: Send + Sync + 'static {
-    /// The prefix.
+    /// Returns the namespace that this coordinator is scoped to.
     fn prefix(&self) -> &Prefix;
 
-    /// What this replica calls itself.
+    /// Returns this replica's ID.
     fn replica(&self) -> &ReplicaId;
 
-    /// The live incarnation; `None` while closed or between two.
+    /// Returns the current session's ID, or `None` while closed or between sessions.
     fn incarnation(&self) -> Option<Incarnation>;
 
-    /// Until when this session may act: nothing that is sent under it may take longer (lease
-    /// rule 7). A renewal moves it on; `None` once it is not the live one.
+    /// Returns the deadline by which actions under `session` must finish, or `None` if it is no
+    /// longer the current session. Each renewal extends the deadline.
     fn valid_until(&self, session: Incarnation) -> Option<BootInstant>;
 
-    /// Whether [`Coordinator::admit`] works: the group journals.
+    /// Returns `true` if the backend has a journal, which [`Coordinator::admit`] requires.
     fn journals(&self) -> bool;
 
-    /// Opens the session. Returns when it is open; keeps trying until closed (logs why it cannot
-    /// within 5 s).
+    /// Opens a session. Retries until it succeeds or the coordinator is closed, and logs a warning
+    /// every 5 seconds while it waits.
     async fn open(&self) -> Result<(), CoordinationError>;
 
-    /// Releases everything and closes the session: others carry on at once.
+    /// Releases all leases and closes the session, so that other replicas take over immediately.
     async fn close(&self) -> Result<(), CoordinationError>;
 
-    /// As [`Coordinator::close`], where a reply may have gone out that is not recorded as sent:
-    /// whoever has the outboxes next is told, as after a death.
+    /// Like [`Coordinator::close`], for when a reply may have been sent without being recorded. The
+    /// next owner of the outbox treats that reply as in doubt, as it would after a crash.
     async fn give_up(&self) -> Result<(), CoordinationError> {
         self.close().await
     }
 
-    /// From now on sessions are opened and renewed only while this beats (lease rule 11).
-    /// Without it, as where turns are taken one by one, it is enough that the coordinator's own
-    /// task runs.
+    /// Opens and renews sessions only while the given [`WorkerLiveness`] responds. By default,
+    /// sessions are renewed as long as the coordinator's own task runs.
     fn renew_by(&self, _pulse: WorkerLiveness) {}
 
-    /// Takes a ticket in the chat's queue.
+    /// Joins a chat's queue and returns the ticket.
     async fn take_ticket(&self, key: &ChatKey) -> Result<Ticket, CoordinationError>;
 
-    /// Waits for the ticket's turn. Cancel-safe: the ticket keeps its place until dropped.
+    /// Waits until the ticket's turn is granted, or fails at the deadline `until`.
+    ///
+    /// This method is cancel-safe: the ticket keeps its position until it is dropped.
     async fn wait_turn(
         &self,
         ticket: &mut Ticket,
         until: BootInstant,
     ) -> Result<Turn, CoordinationError>;
 
-    /// Deduplicates, journals and tickets messages in one commit (guarantee B9). Their turns come out of
+    /// Deduplicates, journals and queues messages in one commit. Receive their turns from
     /// [`Coordinator::next_journaled`].
     async fn admit(&self, messages: Vec<Admit>) -> Result<Vec<Admission>, CoordinationError>;
 
-    /// As [`Coordinator::admit`], in the name of a lead: refused with `LeaseLost` once that is lost,
-    /// whole. With a cursor, its row is written in the same commit (guarantee D5); a message that met a
-    /// bound refuses all of it, for it would be lost behind the cursor.
+    /// Like [`Coordinator::admit`], but fails with [`CoordinationError::LeaseLost`] and admits
+    /// nothing if `lead` is no longer held.
+    ///
+    /// If a `cursor` row is given, it is written in the same commit. A message that exceeds a limit
+    /// then rejects the whole batch, so that the cursor never moves past it.
     async fn admit_under(
         &self,
         lead: &Lead,
@@ -114,60 +144,70 @@ pub trait Coordinator: Send + Sync + 'static {
         cursor: Option<(RowKey, Vec<u8>)>,
     ) -> Result<Vec<Admission>, CoordinationError>;
 
-    /// The next granted turn of a journaled message. `None` once closed.
+    /// Waits for the next journaled message whose turn is granted. Returns `None` once the
+    /// coordinator is closed.
     async fn next_journaled(&self) -> Option<JournaledTurn>;
 
-    /// How often a process ended while the message of this turn was handled, where one did. Such a
-    /// message is handled after [`Coordinator::begin`], and given back where it has no attempt left.
+    /// Returns how often a process exited while handling this turn's message, or `None` if that
+    /// never happened.
+    ///
+    /// Call [`Coordinator::begin`] before you handle such a message. If it has no attempts left,
+    /// drop the turn instead.
     fn interruptions(&self, _turn: &Turn) -> Option<Interruptions> {
         None
     }
 
-    /// Tells the group that the message of this turn is about to be handled, though a process ended
-    /// over it before: from here on the end of this one counts an attempt. Fails once the turn is lost.
+    /// Records that an interrupted message is about to be handled again. If this process then
+    /// exits, that counts as a failed attempt. Fails if the turn was lost.
     async fn begin(&self, _turn: &Turn) -> Result<(), LostReason> {
         Ok(())
     }
 
-    /// The other live replicas that can be given a message, the youngest first; none where the group does not
-    /// give messages on.
+    /// Returns the other live sessions that can take over a message, newest first. The list is
+    /// empty if the backend cannot reassign messages.
     fn others(&self) -> Vec<Incarnation> {
         Vec::new()
     }
 
-    /// Gives the journaled message of this turn, with which nothing was done, to another replica: it keeps its
-    /// place and counts no attempt. `false`: it did not go there; the turn is still held, or lost.
+    /// Transfers this turn's unhandled message to the session `to`. The message keeps its position,
+    /// and no attempt is counted.
+    ///
+    /// Returns `false` if the transfer did not happen. The turn may then be either still held or
+    /// lost.
     async fn reassign(&self, _turn: &Turn, _to: Incarnation) -> bool {
         false
     }
 
-    /// Gives the journaled message of this turn up: it becomes a dead letter, and the chat goes on. `false`: it
-    /// did not; the turn is still held, or lost.
+    /// Dead-letters this turn's message, so that the chat can continue.
+    ///
+    /// Returns `false` if that did not happen. The turn may then be either still held or lost.
     async fn give_up_message(&self, _turn: &Turn) -> bool {
         false
     }
 
-    /// The lead of this name if nobody has it.
+    /// Acquires the leader lease `name` without waiting. Returns `None` if it is already held.
     async fn try_lead(&self, name: &str) -> Result<Option<Lead>, CoordinationError>;
 
-    /// Waits for the lead of this name.
+    /// Waits until this replica acquires the leader lease `name`.
+    #[doc(alias("leader_election", "elect"))]
     async fn campaign(&self, name: &str) -> Result<Lead, CoordinationError>;
 
-    /// How turns that are kept ([`Turn::keep`]) stay with this replica from now on; `None`, as in
-    /// the beginning: not at all, and those that stayed are given back at once (guarantee B10).
+    /// Sets how long this replica retains turns after [`Turn::keep`]. The initial value, `None`,
+    /// disables this and immediately releases any retained turns.
     fn keep_turns(&self, how: Option<Sticky>);
 
-    /// Whether the chat's latest turn was this session's, as far as the group remembers and this node has seen:
-    /// [`Turn::previous_holder`] without a turn. `None` where this process cannot tell.
+    /// Returns whether this session held the chat's most recent turn, according to this node's
+    /// copy, or `None` if that is unknown. Unlike [`Turn::previous_holder`], this needs no turn.
     fn was_last_holder(&self, _key: &ChatKey) -> Option<bool> {
         None
     }
 
-    /// What a ticket that waits since then waits for: the error of one who waited in vain (guarantee B4).
-    /// `None` where it waits no more.
+    /// Returns an error that describes why a ticket has been waiting since `since`, or `None` if it
+    /// is no longer waiting.
     fn overdue(&self, ticket: TicketId, since: BootInstant) -> Option<CoordinationError>;
 
-    /// As [`Coordinator::overdue`], and asks the group who holds the queue if this process does not know it.
+    /// Like [`Coordinator::overdue`], but queries the cluster if this process does not know the
+    /// current holder.
     async fn explain_overdue(
         &self,
         ticket: TicketId,
@@ -176,18 +216,19 @@ pub trait Coordinator: Send + Sync + 'static {
         self.overdue(ticket, since)
     }
 
-    /// The replica that holds the lead of this name, as this node sees it.
+    /// Returns the replica that holds the leader lease `name`, according to this node's copy.
     fn leader(&self, name: &str) -> Option<ReplicaId>;
 
-    /// What happens from now on.
+    /// Subscribes to the events that occur after this call.
     fn events(&self) -> tokio::sync::broadcast::Receiver<CoordinatorEvent>;
 
-    /// The chats of all [`CoordinatorEvent::OutboxAdopted`] since the last call, also of those that were missed. `None`
-    /// if this coordinator tells them by events alone.
+    /// Returns the chats whose outboxes were adopted since the last call, even if their
+    /// [`CoordinatorEvent::OutboxAdopted`] events were missed. Returns `None` if this coordinator
+    /// reports adoptions only through events.
     fn take_adopted_outboxes(&self) -> Option<Vec<String>> {
         None
     }
 
-    /// The clock leases are judged by.
+    /// Returns the clock that measures leases.
     fn clock(&self) -> Arc<dyn crate::clock::Clock>;
 }

@@ -4,13 +4,16 @@ use std::time::Duration;
 
 use crate::types::ReplicaId;
 
-/// How a replica coordinates.
+/// Options for creating a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoordinatorOptions {
-    /// How long the group waits for a silent replica before it passes on what that held: the time a
-    /// take-over needs, and how long a replica may freeze. At least 500 ms.
+    /// How long the cluster waits for an unresponsive replica before it transfers that replica's
+    /// work. Defaults to 15 seconds; the minimum is 500 ms.
+    ///
+    /// A shorter lease gives faster failover. A longer one tolerates longer pauses.
     pub lease: Duration,
-    /// What this replica calls itself; a random UUID where `None`. Unique among running replicas.
+    /// The replica's ID, which must be unique among running replicas. With `None`, a random UUID is
+    /// used.
     pub replica_id: Option<ReplicaId>,
 }
 
@@ -20,12 +23,14 @@ impl Default for CoordinatorOptions {
     }
 }
 
-/// How turns stay with their replica (guarantee B10).
+/// Options for sticky turns, which a replica retains between a chat's messages while no other
+/// replica needs them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sticky {
-    /// An unused turn is given back after this (60 s).
+    /// The idle time after which a retained turn is released. Defaults to 60 seconds.
     pub idle: Duration,
-    /// Chats whose turns stay here at most (10,000); the least recently used are given back first.
+    /// The maximum number of retained turns. Defaults to 10,000. The least recently used turns are
+    /// released first.
     pub chats_max: usize,
 }
 

@@ -194,7 +194,7 @@ impl Session {
                     let _ = self.journaled.send(found);
                 }
                 UnclaimedGrant::Orphan => {
-                    tracing::debug!(key = %queue.name, %ticket, "giving back a turn nobody waits for");
+                    tracing::debug!(key = %queue.name, %ticket, "releasing a turn that has no waiter");
                     let granted = Some((queue, grant.fence));
                     let _ = self.orphans.send(Returned { ticket, granted, answer: None });
                 }

@@ -178,8 +178,8 @@ impl CoordinatorState {
             tracing::error!(
                 prefix = %self.prefix,
                 replica = %self.replica,
-                "nobody takes this replica's turns any more, or the machine is very busy: its \
-                 session is not renewed, so that others can take them"
+                "the message loop is stuck or the machine is overloaded; pausing session \
+                     renewal so that other replicas can take over"
             );
             std::future::pending::<()>().await;
         };
@@ -262,7 +262,7 @@ impl CoordinatorState {
             Some(why) => (UnavailableCause::Timeout, why.to_string()),
             None => (
                 UnavailableCause::Timeout,
-                "the holder is still at work: wait longer, or let it settle sooner".to_owned(),
+                "the holder is still working; increase turn_wait or reduce step_timeout".to_owned(),
             ),
         };
         CoordinationError::Unavailable {
@@ -344,15 +344,15 @@ impl CoordinatorState {
                     session.lease.end(LostReason::Expired);
                 }
                 Ok(Reply::Full(limit)) => {
-                    let why = format!("{} is at its limit of {limit:?}", queue.name);
+                    let why = format!("{} reached its {limit:?} limit", queue.name);
                     return Err(CoordinationError::Overloaded { why });
                 }
                 Ok(other) => {
-                    let why = format!("a ticket was answered with {other:?}");
+                    let why = format!("unexpected response to a ticket request: {other:?}");
                     return Err(CoordinationError::OutcomeUnknown { why });
                 }
                 Err(ExecuteError::NotExecuted(Unavailable::Overloaded { waiting })) => {
-                    let why = format!("{waiting} commands wait at this node");
+                    let why = format!("{waiting} commands are queued on this node");
                     return Err(CoordinationError::Overloaded { why });
                 }
                 Err(fault) if may_repeat(&fault) && self.clock.now() < deadline => {

@@ -13,7 +13,10 @@ use std::sync::Arc;
 
 use crate::watch;
 
-/// See the module. Cheap to clone: clones are one pulse.
+/// A liveness check for the task that processes turns. Cheap to clone; clones share their state.
+///
+/// Pass it to [`Coordinator::renew_by`](super::Coordinator::renew_by). If the task gets stuck, the
+/// session is no longer renewed and other replicas take over.
 #[derive(Clone, Debug)]
 pub struct WorkerLiveness {
     shared: Arc<Shared>,
@@ -35,7 +38,8 @@ impl Default for WorkerLiveness {
 }
 
 impl WorkerLiveness {
-    /// Answers for as long as it is polled: select it beside whatever the taker of turns waits for.
+    /// Responds to liveness checks for as long as it is polled. Run it in a `select!` in the loop
+    /// that waits for turns.
     pub async fn beat(&self) -> Infallible {
         let mut asked = self.shared.asked.subscribe();
         loop {
@@ -46,8 +50,8 @@ impl WorkerLiveness {
         }
     }
 
-    /// No turns are taken any more, and that is as it should be: what runs may end under the
-    /// session.
+    /// Disables the check. Call this when the loop stops deliberately, so that running work can
+    /// finish under the session.
     pub fn rest(&self) {
         self.answer(u64::MAX);
     }

@@ -1,7 +1,7 @@
-//! What every store must do, as a suite that runs on any of them (guarantee F1).
+//! A conformance test suite for [`Store`] implementations.
 //!
-//! It knows the traits only, so it runs unchanged on a Raft group, on memory and on a user's own
-//! store:
+//! The suite uses only the public traits, so it runs on the Raft store, the in-memory store and
+//! custom stores:
 //!
 //! ```
 //! # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -19,13 +19,14 @@
 //! # })
 //! ```
 //!
-//! A check is a function of its own; one that fails panics and says what it saw. Checks use keys of
-//! their own, so they may share a store. What a store does not support ([`Store::supports`]) is not
-//! asked of it; what needs a turn is skipped where the rig has no coordinator.
+//! Each check is also a public function that panics on failure. Checks use unique keys, so they can
+//! share a store. A check is skipped if it needs a feature that the store lacks (see
+//! [`Store::supports`]), or if it needs a turn and the [`Rig`] has no coordinator.
 
 // A failed check is a panic: that is what a test is told by.
 #![allow(clippy::unwrap_used)]
 
+mod locks;
 pub mod tasks;
 pub mod unsent;
 
@@ -40,20 +41,22 @@ use crate::coordinator::{Coordinator, JournaledTurn, Turn};
 use crate::machine::command::Expect;
 use crate::machine::{Admission, Admit, Outgoing};
 use crate::types::{ChatKey, Fence, Revision, RowKey, Table, TicketId, VALUE_BYTES_MAX};
+pub use locks::{f2_a_lock_ends_with_its_ttl, f2_a_lock_has_one_holder_and_growing_fences};
 use tasks::g4_an_occurrence_is_one_replicas_until_it_is_finished;
 use unsent::g3_unsent_replies_are_told_to_their_sender;
 
 /// Longest a check waits for anything.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What a suite runs on.
+/// The stores and coordinator under test.
 #[derive(Clone)]
 pub struct Rig {
-    /// The same data through one or more replicas.
+    /// One or more replicas of the same store.
     pub stores: Vec<Arc<dyn Store>>,
-    /// A store of another prefix in the same group, where there are prefixes.
+    /// A store for another namespace in the same cluster, if the backend supports namespaces.
     pub other: Option<Arc<dyn Store>>,
-    /// An open coordinator of the same group and prefix, where turns fence writes.
+    /// An open coordinator for the same cluster and namespace, if the backend fences writes by
+    /// turn.
     pub coordinator: Option<Arc<dyn Coordinator>>,
 }
 
@@ -71,7 +74,7 @@ impl Rig {
     }
 }
 
-/// Runs every check, each on what `make` gives.
+/// Runs every check, each on a new [`Rig`] from `make`.
 pub async fn suite<F, Fut>(make: F)
 where
     F: Fn() -> Fut,
@@ -128,7 +131,7 @@ async fn write(
     expect: Expect,
 ) -> Result<Revision, CommitError> {
     let revisions = store.commit(Authority::Nobody, vec![put(row, value, expect)]).await?;
-    assert_eq!(revisions.len(), 1, "a commit answers one revision an operation");
+    assert_eq!(revisions.len(), 1, "a commit must return one revision per operation");
     Ok(revisions[0])
 }
 
@@ -145,7 +148,7 @@ async fn turn(coordinator: &dyn Coordinator, key: &ChatKey) -> Turn {
 
 async fn journaled(coordinator: &dyn Coordinator) -> JournaledTurn {
     let next = timeout(PATIENCE, coordinator.next_journaled()).await;
-    next.expect("an admitted message gets its turn").expect("the coordinator is open")
+    next.expect("an admitted message must get a turn").expect("the coordinator is open")
 }
 
 fn message(key: &ChatKey, id: &str, body: &str) -> Admit {
@@ -168,8 +171,8 @@ fn outgoing(id: &str, deliver: bool) -> Outgoing {
     }
 }
 
-/// A row reads back as written, with the revision the write answered; deleted, it is gone, and
-/// deleting it again unconditionally succeeds.
+/// Checks that a row reads back with the value and revision written, that deleting removes it, and
+/// that a repeated unconditional delete succeeds.
 pub async fn f1_a_row_reads_back_until_it_is_deleted(rig: &Rig) {
     let (store, row) = (rig.store(), RowKey::new(Table::Kv, fresh("row")));
     assert_eq!(text(store, &row).await, None, "a fresh key is absent");
@@ -182,7 +185,7 @@ pub async fn f1_a_row_reads_back_until_it_is_deleted(rig: &Rig) {
     store.commit(Authority::Nobody, delete()).await.unwrap();
 }
 
-/// The same key in two tables, and under two prefixes, is two rows (guarantee A4).
+/// Checks that tables and namespaces are isolated from each other.
 pub async fn f1_tables_and_prefixes_never_meet(rig: &Rig) {
     let (store, key) = (rig.store(), fresh("row"));
     let tables = [Table::Checkpoint, Table::User, Table::Chat, Table::Kv];
@@ -195,12 +198,17 @@ pub async fn f1_tables_and_prefixes_never_meet(rig: &Rig) {
         let row = RowKey::new(table, &key);
         assert_eq!(text(store, &row).await, Some(format!("{table:?}")));
         if let Some(other) = &rig.other {
-            assert_eq!(text(&**other, &row).await, None, "another prefix sees nothing of it");
+            assert_eq!(
+                text(&**other, &row).await,
+                None,
+                "the row must not be visible in another namespace"
+            );
         }
     }
 }
 
-/// A write or delete on a revision that is not the row's is refused, and says what is there.
+/// Checks that a write or delete with a stale revision is rejected, and that the error reports the
+/// current revision.
 pub async fn c3_a_write_on_a_stale_revision_is_refused(rig: &Rig) {
     let (store, row) = (rig.store(), RowKey::new(Table::Checkpoint, fresh("row")));
     let first = write(store, &row, "1", Expect::Absent).await.unwrap();
@@ -209,7 +217,7 @@ pub async fn c3_a_write_on_a_stale_revision_is_refused(rig: &Rig) {
         for op in [put(&row, "3", expect), Op::Delete { row: row.clone(), expect }] {
             match store.commit(Authority::Nobody, vec![op]).await {
                 Err(CommitError::Superseded { op: 0, found }) => assert_eq!(found, Some(second)),
-                other => panic!("{expect:?} on revision {second} was answered {other:?}"),
+                other => panic!("{expect:?} on revision {second} returned {other:?}"),
             }
         }
     }
@@ -217,11 +225,11 @@ pub async fn c3_a_write_on_a_stale_revision_is_refused(rig: &Rig) {
     let absent = RowKey::new(Table::Checkpoint, fresh("row"));
     match write(store, &absent, "1", Expect::Revision(second)).await {
         Err(CommitError::Superseded { op: 0, found: None }) => {}
-        other => panic!("a revision expected of an absent row was answered {other:?}"),
+        other => panic!("expecting a revision of a missing row returned {other:?}"),
     }
 }
 
-/// Revisions of a key only grow, across a delete too.
+/// Checks that a key's revisions always increase, even across a delete.
 pub async fn k6_a_revision_is_never_used_twice(rig: &Rig) {
     let (store, row) = (rig.store(), RowKey::new(Table::Kv, fresh("row")));
     let mut seen = Vec::new();
@@ -234,7 +242,7 @@ pub async fn k6_a_revision_is_never_used_twice(rig: &Rig) {
     assert!(seen.is_sorted_by(|a, b| a < b), "revisions grow: {seen:?}");
 }
 
-/// One refused operation refuses the whole commit; the answer names it (guarantee F5).
+/// Checks that one rejected operation rejects the whole commit, and that the error identifies it.
 pub async fn f5_a_commit_is_done_whole_or_not_at_all(rig: &Rig) {
     if !rig.supports(Feature::AtomicCommit) {
         return;
@@ -245,7 +253,7 @@ pub async fn f5_a_commit_is_done_whole_or_not_at_all(rig: &Rig) {
     write(store, &rows[1], "there", Expect::Absent).await.unwrap();
     match store.commit(Authority::Nobody, all(Expect::Absent)).await {
         Err(CommitError::Superseded { op: 1, .. }) => {}
-        other => panic!("the second operation's condition failed, the answer is {other:?}"),
+        other => panic!("expected the second operation to be superseded, got {other:?}"),
     }
     assert_eq!(text(store, &rows[0]).await, None, "the operation before wrote nothing");
     assert_eq!(text(store, &rows[2]).await, None, "the operation after wrote nothing");
@@ -256,7 +264,7 @@ pub async fn f5_a_commit_is_done_whole_or_not_at_all(rig: &Rig) {
     }
 }
 
-/// A row with a ttl is there before and gone after; writing it again without one keeps it.
+/// Checks that a row expires after its TTL and can then be created again.
 pub async fn f1_a_row_ends_with_its_ttl(rig: &Rig) {
     let store = rig.store();
     let (short, long) =
@@ -277,12 +285,14 @@ pub async fn f1_a_row_ends_with_its_ttl(rig: &Rig) {
             write(store, &RowKey::new(Table::Kv, fresh("tick")), "", Expect::Any).await.unwrap();
         }
     };
-    timeout(PATIENCE, gone).await.expect("a row with a ttl of 50 ms ends");
-    write(store, &short, "again", Expect::Absent).await.expect("an ended row counts as absent");
+    timeout(PATIENCE, gone).await.expect("a row with a TTL of 50 ms must expire");
+    write(store, &short, "again", Expect::Absent)
+        .await
+        .expect("an expired row must count as absent");
     assert_eq!(text(store, &long).await.as_deref(), Some("x"), "the other ttl has not passed");
 }
 
-/// A scan gives every row once, in key order, whatever the page size.
+/// Checks that a scan returns every row once, in key order, for any page size.
 pub async fn f1_a_scan_pages_in_key_order(rig: &Rig) {
     let (store, base) = (rig.store(), fresh("scan"));
     let keys: Vec<String> = (0..25).map(|nth| format!("{base}-{nth:02}")).collect();
@@ -307,7 +317,7 @@ pub async fn f1_a_scan_pages_in_key_order(rig: &Rig) {
     }
 }
 
-/// What one replica acknowledged, a linearizable read through any replica sees.
+/// Checks that a linearizable read on any replica sees every acknowledged write.
 pub async fn f4_every_replica_reads_what_was_acknowledged(rig: &Rig) {
     let row = RowKey::new(Table::User, fresh("row"));
     for round in 0..10 {
@@ -321,7 +331,7 @@ pub async fn f4_every_replica_reads_what_was_acknowledged(rig: &Rig) {
     }
 }
 
-/// Counting through compare-and-set from all replicas at once loses no count.
+/// Checks that concurrent compare-and-set updates from all replicas lose no increments.
 pub async fn f4_concurrent_updates_lose_nothing(rig: &Rig) {
     if !rig.supports(Feature::CheckpointCas) {
         return;
@@ -348,7 +358,8 @@ pub async fn f4_concurrent_updates_lose_nothing(rig: &Rig) {
     assert_eq!(text(rig.last(), &row).await.as_deref(), Some("60"));
 }
 
-/// A value over the limit refuses the commit it is in, and names itself; one at the limit is taken.
+/// Checks that an oversized value rejects its whole commit, and that a value exactly at the limit
+/// is accepted.
 pub async fn m3_an_oversize_value_is_refused_whole(rig: &Rig) {
     let store = rig.store();
     let (small, large) =
@@ -362,56 +373,15 @@ pub async fn m3_an_oversize_value_is_refused_whole(rig: &Rig) {
     let ops = vec![put(&small, "x", Expect::Any), with(VALUE_BYTES_MAX + 1)];
     match store.commit(Authority::Nobody, ops).await {
         Err(CommitError::TooLarge { op: 1, .. }) => {}
-        other => panic!("a value over the limit was answered {other:?}"),
+        other => panic!("a value over the limit returned {other:?}"),
     }
     assert_eq!(text(store, &small).await, None);
     store.commit(Authority::Nobody, vec![with(VALUE_BYTES_MAX)]).await.unwrap();
     assert_eq!(text(store, &large).await.map(|text| text.len()), Some(VALUE_BYTES_MAX));
 }
 
-/// A lock has one holder; every acquisition has a greater fence; a stale token renews and releases
-/// nothing.
-pub async fn f2_a_lock_has_one_holder_and_growing_fences(rig: &Rig) {
-    if !rig.supports(Feature::Locks) {
-        return;
-    }
-    let (store, key) = (rig.store(), fresh("lock"));
-    let first = store.acquire_lock_fenced(&key, 60_000).await.unwrap().expect("it is free");
-    let held = rig.last().acquire_lock_fenced(&key, 60_000).await.unwrap();
-    assert_eq!(held, None, "a held lock is given to nobody else");
-    assert!(store.renew_lock(&key, first.token, 60_000).await.unwrap());
-    assert!(store.release_lock(&key, first.token).await.unwrap());
-    let second = rig.last().acquire_lock_fenced(&key, 60_000).await.unwrap().expect("it is free");
-    assert!(second.fence > first.fence, "{second:?} after {first:?}");
-    assert!(!store.renew_lock(&key, first.token, 60_000).await.unwrap(), "a stale token");
-    assert!(!store.release_lock(&key, first.token).await.unwrap(), "a stale token");
-    assert_eq!(store.acquire_lock_fenced(&key, 60_000).await.unwrap(), None, "still the second's");
-    assert!(store.release_lock(&key, second.token).await.unwrap());
-}
-
-/// A lock that is not renewed is free after its ttl; its token is stale then.
-pub async fn f2_a_lock_ends_with_its_ttl(rig: &Rig) {
-    if !rig.supports(Feature::Locks) {
-        return;
-    }
-    let (store, key) = (rig.store(), fresh("lock"));
-    let first = store.acquire_lock_fenced(&key, 100).await.unwrap().expect("it is free");
-    let next = async {
-        loop {
-            match store.acquire_lock_fenced(&key, 60_000).await.unwrap() {
-                Some(lock) => return lock,
-                None => sleep(Duration::from_millis(20)).await,
-            }
-        }
-    };
-    let second = timeout(PATIENCE, next).await.expect("a lock with a ttl of 100 ms ends");
-    assert!(second.fence > first.fence);
-    assert!(!store.renew_lock(&key, first.token, 60_000).await.unwrap());
-    assert!(store.release_lock(&key, second.token).await.unwrap());
-}
-
-/// A write in a turn's name is taken while exactly that grant holds, and by nobody else, also not
-/// after its release (guarantee C10).
+/// Checks that a fenced write succeeds only with the current fencing token, and only until the turn
+/// is released.
 pub async fn c10_only_the_exact_holder_writes(rig: &Rig) {
     let Some(coordinator) = rig.coordinator.as_deref() else { return };
     let (store, key) = (rig.store(), chat("holder"));
@@ -442,8 +412,7 @@ pub async fn c10_only_the_exact_holder_writes(rig: &Rig) {
     assert_eq!(text(store, &row).await.as_deref(), Some("4"));
 }
 
-/// Under a turn, the next holder reads what the one before wrote, without asking the group
-/// (guarantee F4).
+/// Checks that a read under a turn sees the writes of that turn and of the previous holder.
 pub async fn f4_reads_under_a_turn_see_its_writes(rig: &Rig) {
     let Some(coordinator) = rig.coordinator.as_deref() else { return };
     let (store, key) = (rig.store(), chat("under"));
@@ -459,7 +428,7 @@ pub async fn f4_reads_under_a_turn_see_its_writes(rig: &Rig) {
     }
 }
 
-/// A checkpoint cleared on an old revision stays.
+/// Checks that clearing a checkpoint with a stale revision leaves the newer checkpoint in place.
 pub async fn c3_a_refused_clear_leaves_the_newer_row(rig: &Rig) {
     let Some(coordinator) = rig.coordinator.as_deref() else { return };
     if !rig.supports(Feature::CheckpointCas) {
@@ -483,7 +452,7 @@ async fn admit_one(rig: &Rig, key: &ChatKey, id: &str, body: &str) -> Option<Tic
     match admitted.as_slice() {
         [Admission::Fresh { ticket, .. }] => Some(*ticket),
         [Admission::Duplicate { .. }] => None,
-        other => panic!("an admission was answered {other:?}"),
+        other => panic!("an admission returned {other:?}"),
     }
 }
 
@@ -492,8 +461,8 @@ fn journals(rig: &Rig) -> Option<&dyn Coordinator> {
     (rig.supports(Feature::Durability) && coordinator.journals()).then_some(coordinator)
 }
 
-/// A message's record goes with the commit that holds its effect; a commit that is refused leaves
-/// it.
+/// Checks that a message leaves the journal in the same commit as its effects, and stays there if
+/// that commit is rejected.
 pub async fn c9_acknowledgement_and_effect_are_one_commit(rig: &Rig) {
     let Some(coordinator) = journals(rig) else { return };
     let (store, key) = (rig.store(), chat("ack"));
@@ -506,14 +475,17 @@ pub async fn c9_acknowledgement_and_effect_are_one_commit(rig: &Rig) {
         |expect| vec![put(&row, "done", expect), Op::Acknowledge(ticket), Op::Release(ticket)];
     let refused = store.commit(Authority::Turn(&turn), effect(Expect::Revision(Revision(1)))).await;
     assert!(matches!(refused, Err(CommitError::Superseded { .. })), "{refused:?}");
-    assert!(store.journal(ticket).await.unwrap().is_some(), "nothing of it was done");
+    assert!(
+        store.journal(ticket).await.unwrap().is_some(),
+        "a rejected commit must have no effect"
+    );
     store.commit(Authority::Turn(&turn), effect(Expect::Absent)).await.unwrap();
     assert_eq!(store.journal(ticket).await.unwrap(), None);
     assert_eq!(text(store, &row).await.as_deref(), Some("done"));
 }
 
-/// A message given back unacknowledged comes again, a bounded number of times; then it is listed,
-/// the chat goes on, and it can be put back.
+/// Checks that an unacknowledged message is redelivered a limited number of times and then
+/// dead-lettered, that the chat continues, and that the dead letter can be retried.
 pub async fn c9_after_its_last_attempt_a_message_is_a_dead_letter(rig: &Rig) {
     let Some(coordinator) = journals(rig) else { return };
     let (store, key) = (rig.store(), chat("dead"));
@@ -525,17 +497,17 @@ pub async fn c9_after_its_last_attempt_a_message_is_a_dead_letter(rig: &Rig) {
         if turn.ticket() != ticket {
             break turn;
         }
-        assert_eq!(record.attempts, attempts, "each return counts one");
+        assert_eq!(record.attempts, attempts, "each redelivery must count as an attempt");
         attempts += 1;
-        assert!(attempts < 100, "a message is not given out for ever");
+        assert!(attempts < 100, "redeliveries must be limited");
         drop(turn);
     };
-    assert_eq!(after.ticket(), next, "the chat goes on");
+    assert_eq!(after.ticket(), next, "the chat must continue");
     let letters = store.dead_letters().await.unwrap();
     let letter = letters.iter().find(|letter| letter.ticket == ticket).expect("it is listed");
     assert_eq!(letter.record.body, b"poison");
     assert!(store.settle_dead_letter(ticket, true).await.unwrap());
-    assert!(!store.settle_dead_letter(ticket, true).await.unwrap(), "it is there no more");
+    assert!(!store.settle_dead_letter(ticket, true).await.unwrap(), "the dead letter must be gone");
     let done = vec![Op::Acknowledge(next), Op::Release(next)];
     store.commit(Authority::Turn(&after), done).await.unwrap();
     let JournaledTurn { turn, record } = journaled(coordinator).await;
@@ -544,8 +516,8 @@ pub async fn c9_after_its_last_attempt_a_message_is_a_dead_letter(rig: &Rig) {
     store.commit(Authority::Turn(&turn), done).await.unwrap();
 }
 
-/// A message id that was seen is a duplicate, with or without the same body; also after it was
-/// handled.
+/// Checks that a known message ID is reported as a duplicate, even with a different body or after
+/// the message was handled.
 pub async fn g1_a_message_is_handled_once(rig: &Rig) {
     let Some(coordinator) = journals(rig) else { return };
     let (key, id) = (chat("once"), fresh("m"));
@@ -557,11 +529,11 @@ pub async fn g1_a_message_is_handled_once(rig: &Rig) {
     let JournaledTurn { turn, .. } = journaled(coordinator).await;
     let done = vec![Op::Acknowledge(turn.ticket()), Op::Release(turn.ticket())];
     rig.store().commit(Authority::Turn(&turn), done).await.unwrap();
-    assert!(admit_one(rig, &key, &id, "hello").await.is_none(), "handled is not forgotten");
+    assert!(admit_one(rig, &key, &id, "hello").await.is_none(), "a handled ID must stay known");
 }
 
-/// An outbox lists what was sent in order, once an id; whoever waits for more is woken; only its
-/// owner marks it sent.
+/// Checks that an outbox keeps replies in order, ignores duplicate IDs, wakes waiting readers, and
+/// lets only its owner mark replies as sent.
 pub async fn g3_an_outbox_keeps_order_and_passes_over_known_ids(rig: &Rig) {
     let Some(coordinator) = rig.coordinator.as_deref() else { return };
     if !rig.supports(Feature::Durability) {
@@ -577,14 +549,14 @@ pub async fn g3_an_outbox_keeps_order_and_passes_over_known_ids(rig: &Rig) {
     store.commit(Authority::Turn(&turn), first).await.unwrap();
     let second = vec![send("b", true), send("c", false), send("a", true)];
     store.commit(Authority::Turn(&turn), second).await.unwrap();
-    timeout(PATIENCE, woken).await.expect("the third entry wakes").unwrap().unwrap();
+    timeout(PATIENCE, woken).await.expect("the third entry must wake the reader").unwrap().unwrap();
     let entries = store.outbox(&name, 0, 10).await.unwrap();
     let ids: Vec<&str> = entries.iter().map(|entry| entry.id.as_str()).collect();
     assert_eq!(ids, ["a", "b", "c"]);
     assert!(entries.is_sorted_by(|a, b| a.number + 1 == b.number), "numbers have no gap");
     assert!(entries.iter().all(|entry| entry.fence == turn.fence().0));
     let after = store.outbox(&name, entries[0].number, 1).await.unwrap();
-    assert_eq!(after, entries[1..2], "after a number, at most so many");
+    assert_eq!(after, entries[1..2], "`after` and `limit` must be respected");
     let me = turn.incarnation();
     let stranger = crate::types::Incarnation(u64::MAX);
     assert!(!store.mark_sent(&name, entries[2].number, stranger, Duration::ZERO).await.unwrap());

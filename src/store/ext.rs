@@ -12,7 +12,7 @@ use crate::types::{ChatKey, Revision, RowKey, Table, TicketId};
 /// went on.
 const UPDATE_ATTEMPTS_MAX: u32 = 100;
 
-/// Why an update was not made.
+/// The error returned by [`StoreExt::update_row`].
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum UpdateError {
@@ -24,17 +24,20 @@ pub enum UpdateError {
     Write(#[from] CommitError),
 }
 
-/// Compound operations over any [`Store`].
+/// Convenience methods for every [`Store`].
 #[async_trait]
 pub trait StoreExt: Store {
-    /// A chat's checkpoint, never older than anything acknowledged under this turn.
+    /// Reads the checkpoint of the turn's chat. The result includes every write acknowledged under
+    /// this turn.
     async fn checkpoint(&self, turn: &Turn) -> Result<Option<Row>, StoreError> {
         let row = RowKey::new(Table::Checkpoint, turn.key().to_string());
         self.read(&row, Consistency::Under(turn)).await
     }
 
-    /// Writes the checkpoint of the turn's chat, where its revision is still the one expected
-    /// (`None`: where there is none), and only while the turn is held (guarantee C3).
+    /// Writes the checkpoint of the turn's chat and returns its new revision.
+    ///
+    /// The write succeeds only if the turn is still held and the current revision is `expected`.
+    /// Pass `None` to require that no checkpoint exists.
     async fn set_checkpoint_if(
         &self,
         turn: &Turn,
@@ -48,8 +51,8 @@ pub trait StoreExt: Store {
         Ok(revisions.first().copied().unwrap_or_default())
     }
 
-    /// Deletes the checkpoint of the turn's chat where its revision is still the one expected, and
-    /// only while the turn is held. A newer row stays.
+    /// Deletes the checkpoint of the turn's chat if the turn is still held and the current revision
+    /// is `expected`.
     async fn clear_checkpoint_if(
         &self,
         turn: &Turn,
@@ -60,15 +63,16 @@ pub trait StoreExt: Store {
         self.commit(Authority::Turn(turn), vec![delete]).await.map(drop)
     }
 
-    /// The checkpoint of a chat, as anybody may read it.
+    /// Reads a chat's checkpoint without holding its turn. The read is linearizable.
     async fn checkpoint_of(&self, chat: &ChatKey) -> Result<Option<Row>, StoreError> {
         let row = RowKey::new(Table::Checkpoint, chat.to_string());
         self.read(&row, Consistency::Linearizable).await
     }
 
-    /// Reads a row, changes it and writes it back where nobody wrote meanwhile; again until it
-    /// holds. For rows that several chats share (guarantee F4). `change` answers the new value, and may
-    /// run several times.
+    /// Updates a row with compare-and-set and returns its new revision.
+    ///
+    /// `change` receives the current value and returns the new one. If another writer changes the
+    /// row first, `change` runs again, up to 100 times. Use this for rows that several chats share.
     async fn update_row<F>(&self, row: &RowKey, mut change: F) -> Result<Revision, UpdateError>
     where
         F: FnMut(Option<&[u8]>) -> Vec<u8> + Send,

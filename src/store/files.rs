@@ -20,7 +20,7 @@ const KEPT_MS: u64 = FILE_DAYS * 24 * 3_600_000;
 /// What the keys of their rows begin with.
 const ROWS: &str = "botmesh.file/";
 /// What a group says that is being upgraded.
-const OLD_MEMBERS: &str = "files while some nodes run an older version; upgrade them";
+const OLD_MEMBERS: &str = "files until all nodes are upgraded; finish the upgrade";
 /// Rows read at once.
 const PAGE: usize = 1_024;
 

@@ -39,7 +39,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Programs of this level know messages that begin a flow.
 const LEVEL_ENTERING: u32 = 6;
 
-/// A store over a group, scoped to one prefix. Cheap to clone.
+/// A [`Store`] backed by a cluster and scoped to one namespace. Cheap to clone.
 #[derive(Clone)]
 pub struct GroupStore {
     group: Arc<dyn Group>,
@@ -47,10 +47,10 @@ pub struct GroupStore {
     pub(super) shared: bool,
 }
 
-/// The store over a node of a Raft group: `RaftStore::new(node, prefix)`.
+/// The store of an embedded Raft node. Create it with `RaftStore::new(node.as_group(), prefix)`.
 pub type RaftStore = GroupStore;
 
-/// The store of a bot that embeds no node, over a connection to a group:
+/// The store of a bot that connects to a remote cluster. Create it with
 /// `RemoteStore::new(remote.as_group(), prefix)`. See [`crate::remote`].
 pub type RemoteStore = GroupStore;
 
@@ -62,17 +62,17 @@ impl fmt::Debug for GroupStore {
 }
 
 impl GroupStore {
-    /// The rows of this prefix in this group.
+    /// Creates a store for the namespace `prefix` in the given cluster.
     pub fn new(group: Arc<dyn Group>, prefix: Prefix) -> Self {
         Self { group, prefix, shared: true }
     }
 
-    /// A coordinator of the same group and prefix.
+    /// Creates a coordinator for the same cluster and namespace.
     pub fn coordinator(&self, options: CoordinatorOptions) -> GroupCoordinator {
         GroupCoordinator::new(self.group.clone(), self.prefix.clone(), options)
     }
 
-    /// The group it stands on.
+    /// Returns the cluster that backs this store.
     pub fn group(&self) -> &Arc<dyn Group> {
         &self.group
     }
@@ -227,7 +227,9 @@ fn refused(reply: Reply) -> CommitError {
             CommitError::TooLarge { op: op as usize, what: named(limit) }
         }
         Reply::Full(limit) => CommitError::TooLarge { op: 0, what: named(limit) },
-        other => CommitError::OutcomeUnknown { why: format!("the group answered {other:?}") },
+        other => CommitError::OutcomeUnknown {
+            why: format!("unexpected response from the cluster: {other:?}"),
+        },
     }
 }
 
@@ -235,10 +237,10 @@ fn named(limit: Limit) -> &'static str {
     match limit {
         Limit::TicketsPerQueue => "tickets in one queue",
         Limit::Sessions => "live sessions",
-        Limit::IdempotencyKeys => "remembered idempotency keys",
+        Limit::IdempotencyKeys => "stored idempotency keys",
         Limit::KeyBytes => "bytes of a key",
         Limit::ValueBytes => "bytes of a value",
-        Limit::Prefixes => "prefixes",
+        Limit::Prefixes => "namespaces",
         Limit::OutboxEntries => "unsent replies of one chat",
     }
 }
@@ -246,11 +248,11 @@ fn named(limit: Limit) -> &'static str {
 /// Refuses keys that cannot stand for the same chat.
 fn check_rekey(from: &ChatKey, to: &ChatKey) -> Result<(), RekeyError> {
     let why = if from.check().is_err() || to.check().is_err() {
-        "one of them is no chat key"
+        "one of the chat keys is invalid"
     } else if from.channel != to.channel {
-        "a chat stays in its channel"
+        "both keys must have the same channel"
     } else if from.participant.is_some() != to.participant.is_some() {
-        "a room becomes a room, and a participant a participant"
+        "either both keys or neither must have a participant"
     } else {
         return Ok(());
     };
@@ -305,7 +307,10 @@ impl Store for GroupStore {
             Consistency::Linearizable => self.barrier().await?,
             Consistency::Local => {}
             Consistency::Under(turn) => turn.check().map_err(|reason| StoreError::Unavailable {
-                why: format!("the turn of {} is lost ({reason:?}); stop", turn.key()),
+                why: format!(
+                    "the turn for {} was lost ({reason:?}); stop handling this message",
+                    turn.key()
+                ),
             })?,
         }
         let key = self.key(key.clone());

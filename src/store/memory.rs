@@ -8,7 +8,7 @@ use crate::coordinator::{CoordinatorOptions, MemoryCoordinator};
 use crate::group::MemoryHub;
 use crate::types::Prefix;
 
-/// A store in this process, on a hub of its own: nothing of it survives.
+/// An in-memory [`Store`]. Its data is lost when the process exits.
 #[derive(Clone, Debug)]
 pub struct MemoryStore {
     store: GroupStore,
@@ -16,27 +16,27 @@ pub struct MemoryStore {
 }
 
 impl MemoryStore {
-    /// An empty store. It says that it is not shared; where replicas in this process are to share
-    /// one, it is [`MemoryHub::store`] that does.
+    /// Creates an empty store that reports itself as not shared. To share a store between replicas
+    /// in one process, use [`MemoryHub::store`].
     pub fn new(prefix: Prefix) -> Self {
         let mut store = MemoryHub::new().store(prefix);
         store.store.shared = false;
         store
     }
 
-    /// Its hub, for coordinators of other replicas.
+    /// Returns the store's hub, which you can use to create coordinators for other replicas.
     pub fn hub(&self) -> &MemoryHub {
         &self.hub
     }
 
-    /// A coordinator of the same hub and prefix.
+    /// Creates a coordinator for the same hub and namespace.
     pub fn coordinator(&self, options: CoordinatorOptions) -> MemoryCoordinator {
         MemoryCoordinator::with(&self.hub, self.prefix().clone(), options)
     }
 }
 
 impl Default for MemoryStore {
-    /// An empty store in the default prefix.
+    /// Creates an empty store in the default namespace.
     fn default() -> Self {
         Self::new(MemoryHub::default_prefix())
     }
@@ -50,7 +50,7 @@ impl Deref for MemoryStore {
 }
 
 impl MemoryHub {
-    /// The store of this prefix, shared by all replicas on this hub.
+    /// Returns the store for the namespace `prefix`. All replicas on this hub share its data.
     pub fn store(&self, prefix: Prefix) -> MemoryStore {
         MemoryStore { store: GroupStore::new(self.as_group(), prefix), hub: self.clone() }
     }

@@ -1,11 +1,15 @@
-//! What a bot keeps: rows, checkpoints, locks, the journal and the outbox behind one trait.
+//! Storage for a bot's rows, checkpoints, locks, journal and outbox.
 //!
-//! A [`Store`] is scoped to one prefix (guarantee A4). Two carriers of the same machine: `RaftStore`
-//! (a node of the group) and `MemoryStore` (a hub in this process); a user's own store is a third,
-//! held to the same public conformance suite (`conformance`).
+//! A [`Store`] is scoped to one namespace (a [`Prefix`]). [`RaftStore`] stores data in a cluster
+//! and [`MemoryStore`] stores it in the current process. To check a custom implementation, run the
+//! suite in the `conformance` module (feature `test-util`).
 //!
-//! Duties of a caller, in order: read under the consistency it needs; put what belongs together
-//! into one [`Store::commit`]; treat [`CommitError::OutcomeUnknown`] as *both may be true*.
+//! Most bots use the store only through [`Ctx::user`](crate::Ctx::user),
+//! [`Ctx::shared`](crate::Ctx::shared) and flow state. If you call it directly:
+//!
+//! - Choose the [`Consistency`] that each read needs.
+//! - Put writes that must be atomic into one [`Store::commit`].
+//! - After [`CommitError::OutcomeUnknown`], assume that the write may or may not have happened.
 
 mod backends;
 #[cfg(any(test, feature = "test-util"))]
@@ -37,266 +41,282 @@ pub use crate::machine::{
 };
 pub use crate::types::{RowKey, Table};
 
-/// How many days a file is kept.
+/// The number of days for which a stored file is retained.
 pub const FILE_DAYS: u64 = 30;
 
 /// What a store without files says.
-const FILES: &str = "files; give the address that each can be loaded from";
+const FILES: &str = "files; send a URL instead";
 
-/// How fresh a read must be (guarantee F4).
+/// The consistency level of a read.
 #[derive(Clone, Copy, Debug)]
 pub enum Consistency<'a> {
-    /// Never older than anything acknowledged before the call. One round to the leader.
+    /// Sees every write acknowledged before the call. Costs one round trip to the leader.
     Linearizable,
-    /// What this node has applied. No message is sent.
+    /// Reads this node's copy, which may be stale. An embedded node needs no network request.
     Local,
-    /// Local, for rows of the chat whose turn this is: never older than the grant nor than the last
-    /// write acknowledged under it.
+    /// Reads this node's copy of a row that belongs to the turn's chat. Sees every write made
+    /// before the turn was granted or acknowledged during the turn.
     Under(&'a Turn),
 }
 
-/// In whose name a commit is made (guarantee C10).
+/// The lease that a commit requires. The store rejects the commit if that lease is no longer held.
 #[derive(Clone, Debug)]
 pub enum Authority<'a> {
-    /// Nobody's: conditions alone decide.
+    /// No lease is required. Only the conditions of the operations are checked.
     Nobody,
-    /// The turn's holder, exactly (incarnation, fence).
+    /// The turn must still be held by the same session with the same fencing token.
     Turn(&'a Turn),
-    /// The lead's holder, exactly (incarnation, fence).
+    /// The leader lease must still be held by the same session with the same fencing token.
     Lead(&'a Lead),
-    /// The holder of a chat's turn or a lead, by fence alone.
+    /// The chat's current turn must have this fencing token. The session is not checked.
     Fence {
-        /// The chat's canonical string.
+        /// The chat key, as a string.
         chat: &'a str,
-        /// The fence.
+        /// The turn's fencing token.
         fence: Fence,
     },
 }
 
-/// One operation of a commit. All are done or none (guarantee F5).
+/// One operation in an atomic [`Store::commit`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Op {
     /// Writes a row.
     Put {
-        /// Which.
+        /// The row to write.
         row: RowKey,
-        /// The new value, at most [`crate::types::VALUE_BYTES_MAX`].
+        /// The new value, at most [`crate::types::VALUE_BYTES_MAX`] bytes.
         value: Vec<u8>,
-        /// The condition.
+        /// The condition that the current row must meet.
         expect: Expect,
-        /// Ends after this many ms of the group's time.
+        /// The row's time to live, in milliseconds of cluster time. `None` never expires.
         ttl_ms: Option<u64>,
     },
     /// Deletes a row.
     Delete {
-        /// Which.
+        /// The row to delete.
         row: RowKey,
-        /// The condition.
+        /// The condition that the current row must meet.
         expect: Expect,
     },
-    /// The journaled message of this ticket has had its effect.
+    /// Marks the journaled message with this ticket as handled.
     Acknowledge(TicketId),
-    /// Appends to a chat's outbox; an id it already knows is passed over.
+    /// Appends a reply to a chat's outbox. A reply with a known ID is ignored.
     Send {
-        /// The chat's canonical string.
+        /// The chat key, as a string.
         chat: String,
-        /// What to send.
+        /// The reply to append.
         send: Outgoing,
     },
     /// Releases the ticket in the same commit.
     Release(TicketId),
-    /// As `Release`, for the holder's own ticket, whose message has had its effect: the fence goes on
-    /// where the chat's next ticket is the same session's (guarantee B10).
+    /// Releases the holder's ticket after its message was handled, like `Release`. If the chat's
+    /// next ticket belongs to the same session, that turn reuses the fencing token.
     Keep {
-        /// The ticket.
+        /// The ticket to release.
         ticket: TicketId,
-        /// How much was said under the fence so far.
+        /// The number of replies sent under this fencing token so far.
         said: u64,
     },
-    /// Journals a message in the bot's own name.
+    /// Journals a message that originates from the bot itself.
     Post(Admit),
-    /// Whose a channel's journaled messages and replies are: of the replica that holds this lead,
-    /// or, without one, of any (guarantee D6).
+    /// Assigns a channel's journaled messages and replies to the holder of a leader lease.
     Home {
-        /// The channel.
+        /// The channel, which is a provider's ID.
         channel: String,
-        /// The lead's name.
+        /// The name of the leader lease. With `None`, any replica can handle the channel.
         lead: Option<String>,
     },
 }
 
-/// Why a read failed.
+/// An error from reading the store.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// The group cannot be asked now.
-    #[error("the store cannot be read now: {why}")]
+    /// The store is temporarily unreachable.
+    #[error("failed to read from the store: {why}")]
     Unavailable {
-        /// Why, and what to do.
+        /// The cause and, if known, the fix.
         why: String,
     },
-    /// What is stored is not what was expected.
-    #[error("row {key} does not decode: {why}")]
+    /// The stored value does not have the expected format.
+    #[error("failed to decode row {key}: {why}")]
     Undecodable {
-        /// Which row.
+        /// The row's key.
         key: String,
-        /// Why.
+        /// The decoding error.
         why: String,
     },
-    /// The store cannot do this at all.
+    /// The store does not support the operation.
     #[error("this store does not support {what}")]
     Unsupported {
-        /// What.
+        /// The unsupported feature.
         what: &'static str,
     },
 }
 
-/// Why a commit was not made, or may not have been.
+/// An error from writing to the store.
+///
+/// Nothing was written, except possibly after [`OutcomeUnknown`](Self::OutcomeUnknown).
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommitError {
-    /// A condition did not hold: somebody wrote meanwhile. Nothing was written.
-    #[error("operation {op} was superseded: revision {found:?} is there; read again")]
+    /// An operation's condition failed because another writer changed the row.
+    #[error(
+        "write conflict in operation {op}: the current revision is {found:?}; read the row \
+         again and retry"
+    )]
     Superseded {
-        /// Index of the operation.
+        /// The index of the operation in the commit.
         op: usize,
-        /// What is there.
+        /// The row's current revision, or `None` if the row does not exist.
         found: Option<Revision>,
     },
-    /// The turn is not held (any more) under that fence. Nothing was written.
-    #[error("the turn is lost: {holder:?} holds it now")]
+    /// The turn or leader lease is no longer held with this fencing token.
+    #[error(
+        "write rejected because the lease was lost (current holder: {holder:?}); stop this work"
+    )]
     Fenced {
-        /// Who holds it.
+        /// The current holder's session and fencing token, if known.
         holder: Option<(Incarnation, Option<Fence>)>,
     },
-    /// It may have been written or not.
-    #[error("whether it was written is unknown: {why}; read before you repeat it")]
+    /// The commit may or may not have been applied.
+    #[error("the outcome of the write is unknown: {why}; read the data before you retry")]
     OutcomeUnknown {
-        /// Why.
+        /// The reason that no confirmation arrived.
         why: String,
     },
-    /// Certainly not written.
-    #[error("not written: {why}")]
+    /// The store is temporarily unavailable. It is safe to retry.
+    #[error("the write was not applied: {why}")]
     Unavailable {
-        /// Why, and what to do.
+        /// The cause and, if known, the fix.
         why: String,
     },
-    /// A bound was met. Nothing was written.
-    #[error("operation {op} is over the limit of {what}")]
+    /// An operation exceeds a size or count limit.
+    #[error(
+        "operation {op} exceeds the limit on {what}; write less data, or wait for the backlog \
+         to clear"
+    )]
     TooLarge {
-        /// Index of the operation.
+        /// The index of the operation in the commit.
         op: usize,
-        /// Which bound.
+        /// The limit that was exceeded.
         what: &'static str,
     },
-    /// The store cannot do this operation.
+    /// The store does not support the operation.
     #[error("this store does not support {what}")]
     Unsupported {
-        /// What.
+        /// The unsupported feature.
         what: &'static str,
     },
 }
 
 impl CommitError {
-    /// Whether the same commit may succeed later, nothing of it having been written.
+    /// Returns `true` if nothing was written and the same commit may succeed later.
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Unavailable { .. })
     }
 }
 
-/// What becomes of a row that both keys of a re-key have (guarantee B2).
+/// How [`Store::rekey`] resolves a row that exists under both the old and the new key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Taken {
-    /// Nothing is moved, and the error names the row (default).
+    /// Moves nothing and returns [`RekeyError::Taken`]. This is the default.
     #[default]
     Refuse,
-    /// The new key's row stays, the old key's goes.
+    /// Keeps the new key's row and deletes the old key's row.
     KeepNew,
 }
 
-/// Why a chat's key was not changed, or may not have been.
+/// An error from changing a chat's key.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum RekeyError {
-    /// The keys cannot stand for the same chat. Nothing was moved.
-    #[error("{from} cannot become {to}: {why}")]
+    /// The two keys cannot refer to the same chat. Nothing was moved.
+    #[error("cannot change chat key {from} to {to}: {why}")]
     Keys {
         /// The old key.
         from: String,
         /// The new key.
         to: String,
-        /// Why not.
+        /// The rule that the keys violate.
         why: &'static str,
     },
-    /// Both keys have this row. Nothing was moved.
-    #[error("row {key} of {table:?} is there already; delete one of the two, or keep the new one")]
+    /// A row exists under both keys. Nothing was moved.
+    #[error(
+        "row {key} already exists in table {table:?}; delete one of the two rows, or pass \
+         Taken::KeepNew"
+    )]
     Taken {
-        /// Its table.
+        /// The table that contains the row.
         table: Table,
-        /// The new key's row.
+        /// The key of the conflicting row.
         key: String,
     },
-    /// The group did not take it, or its answer is unknown: the same call may be repeated.
+    /// The commit failed or its outcome is unknown. It is safe to retry the call.
     #[error(transparent)]
     Commit(#[from] CommitError),
 }
 
-/// What a store may lack (guarantee C4).
+/// An optional capability of a store. See [`Store::supports`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Feature {
-    /// Compare-and-set checkpoints.
+    /// Compare-and-set writes of checkpoints.
     CheckpointCas,
-    /// Several operations in one commit, all or none.
+    /// Atomic commits of several operations.
     AtomicCommit,
-    /// Journal and outbox (guarantees G).
+    /// The message journal and the outbox.
     Durability,
-    /// Fenced locks.
+    /// Locks with fencing tokens.
     Locks,
-    /// Scheduled tasks (guarantee G4).
+    /// Scheduled tasks, which durable jobs need.
     Tasks,
-    /// Every replica knows that a journaled message may begin a flow: one of version 0.1.0 would take it for
-    /// something that a user said.
+    /// Journaled messages that start a flow. Every replica must support them, because version 0.1.0
+    /// would treat one as a user's message.
     Entering,
 }
 
-/// A held lock (guarantee F2).
+/// A lock acquired with [`Store::acquire_lock_fenced`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FencedLock {
-    /// Names this acquisition: renew and release with it.
+    /// Identifies this acquisition. Pass it to renew or release the lock.
     pub token: Incarnation,
-    /// Grows with every acquisition; give it to the resource.
+    /// The fencing token, which increases with every acquisition. Pass it to the resource that the
+    /// lock protects.
     pub fence: Fence,
 }
 
-/// A claimed occurrence of a task.
+/// A claim on one occurrence of a scheduled task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// Grows with every claim; give it to the resource.
+    /// The fencing token, which increases with every claim. Pass it to any resource that the task
+    /// writes to.
     pub fence: Fence,
-    /// How often this occurrence was claimed, this one included.
+    /// The attempt number of this occurrence, starting at 1.
     pub attempt: u32,
 }
 
-/// What a bot keeps. See the module's rustdoc for the duties of a caller.
+/// The storage backend of a bot. See the [module documentation](self) for how to use it.
 ///
-/// Hardly any default bodies: a wrapper that forgets a method would lose it silently. Files alone came later,
-/// and a store need not keep any.
+/// A store that wraps another must forward every method, including those with a default
+/// implementation. Otherwise it silently loses their features.
+#[doc(alias("database", "storage", "persistence"))]
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
-    /// The prefix this store is scoped to.
+    /// Returns the namespace that this store is scoped to.
     fn prefix(&self) -> &Prefix;
 
-    /// Whether other replicas see the same data.
+    /// Returns `true` if other replicas see the same data.
     fn is_shared(&self) -> bool;
 
-    /// Whether a feature is there.
+    /// Returns `true` if the store supports `feature`.
     fn supports(&self, feature: Feature) -> bool;
 
-    /// Reads one row.
+    /// Reads one row. Returns `None` if the row does not exist.
     async fn read(&self, key: &RowKey, how: Consistency<'_>) -> Result<Option<Row>, StoreError>;
 
-    /// Rows of a table in key order, after `after`, at most `limit`; linearizable.
+    /// Returns up to `limit` rows of a table in key order, starting after the key `after`. The read
+    /// is linearizable.
     async fn scan(
         &self,
         table: Table,
@@ -304,18 +324,20 @@ pub trait Store: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<(RowKey, Row)>, StoreError>;
 
-    /// Applies all operations or none. Answers a revision for each; zero for those that write no
-    /// row.
+    /// Applies all operations atomically.
+    ///
+    /// Returns one revision per operation. The revision is zero if the operation writes no row.
+    #[doc(alias = "transaction")]
     async fn commit(&self, by: Authority<'_>, ops: Vec<Op>) -> Result<Vec<Revision>, CommitError>;
 
-    /// Acquires a lock if it is free.
+    /// Acquires a lock for `ttl_ms` milliseconds. Returns `None` if the lock is already held.
     async fn acquire_lock_fenced(
         &self,
         key: &str,
         ttl_ms: u64,
     ) -> Result<Option<FencedLock>, CommitError>;
 
-    /// Extends a held lock; `false` where the token is stale.
+    /// Extends a held lock. Returns `false` if the token is stale.
     async fn renew_lock(
         &self,
         key: &str,
@@ -323,13 +345,14 @@ pub trait Store: Send + Sync + 'static {
         ttl_ms: u64,
     ) -> Result<bool, CommitError>;
 
-    /// Releases a held lock; `false` where the token is stale.
+    /// Releases a held lock. Returns `false` if the token is stale.
     async fn release_lock(&self, key: &str, token: Incarnation) -> Result<bool, CommitError>;
 
-    /// A journaled message that is not acknowledged, as this node sees it.
+    /// Reads an unacknowledged message from this node's copy of the journal.
     async fn journal(&self, ticket: TicketId) -> Result<Option<JournalRecord>, StoreError>;
 
-    /// A chat's outbox after a number, in order, as this node sees it.
+    /// Returns up to `limit` entries that follow entry number `after`, in order, from this node's
+    /// copy of a chat's outbox.
     async fn outbox(
         &self,
         chat: &str,
@@ -337,15 +360,21 @@ pub trait Store: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<OutboxEntry>, StoreError>;
 
-    /// Who is to send what the chat's outbox holds, as this node sees it. A live session that finds
-    /// itself here stays it until it has marked the last entry as sent.
+    /// Returns the session responsible for sending a chat's outbox, according to this node's copy.
+    ///
+    /// A live session remains the owner until it marks the last entry as sent.
     async fn outbox_owner(&self, chat: &str) -> Result<Option<Incarnation>, StoreError>;
 
-    /// The first `limit` unsent entries of a chat's outbox after a number, and which of them may have gone out
-    /// already; no entry unless `sender` owns the outbox. As this node sees it, in one read.
+    /// Returns up to `limit` unsent outbox entries that follow entry number `after`, and reports
+    /// which of them may already have been sent.
     ///
-    /// `None` if the store cannot tell what is in doubt. The bot then goes by the coordinator's events, which
-    /// [can be missed](crate::coordinator::CoordinatorEvent::OutboxAdopted). A store that wraps another passes this on.
+    /// This is a single read of this node's copy. It returns no entries unless `sender` owns the
+    /// outbox.
+    ///
+    /// Returns `None` if the store does not track which replies are in doubt. The bot then relies
+    /// on coordinator events, which [can be
+    /// missed](crate::coordinator::CoordinatorEvent::OutboxAdopted). A wrapping store must forward
+    /// this method.
     async fn unsent_replies(
         &self,
         _chat: &str,
@@ -356,11 +385,14 @@ pub trait Store: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Returns once the chat's outbox has an entry after that number.
+    /// Waits until the chat's outbox has an entry with a number greater than `after`.
     async fn outbox_beyond(&self, chat: &str, after: u64) -> Result<(), StoreError>;
 
-    /// Records that a chat's outbox was sent up to this number; `false` where `sender` does not own
-    /// it. It may wait so long for another write to share its commit with; zero: it goes at once.
+    /// Marks a chat's outbox as sent up to entry number `up_to`. Returns `false` if `sender` does
+    /// not own the outbox.
+    ///
+    /// The write can be delayed by up to `within` so that it can be batched with another. Pass zero
+    /// to write immediately.
     async fn mark_sent(
         &self,
         chat: &str,
@@ -369,35 +401,49 @@ pub trait Store: Send + Sync + 'static {
         within: Duration,
     ) -> Result<bool, CommitError>;
 
-    /// A chat's key changes (guarantee B2): in one commit its queue, checkpoint, chat row, outbox and dead
-    /// letters move to the new key, with the user's row where that is named by the chat. A room takes
-    /// its participants along. Waiting messages keep their order, by ticket, also among those of the
-    /// new key; a turn at work under the old key is lost, and its message comes again under the new.
-    /// Where nothing is there, nothing is done.
+    /// Moves a chat's data to a new key in one commit.
+    ///
+    /// This moves the queue, checkpoint, chat row, outbox and dead letters, and the user row if it
+    /// is keyed by the chat. Moving a group chat also moves its participants. If the old key has no
+    /// data, the call does nothing.
+    ///
+    /// Queued messages of both keys stay in ticket order. A turn that is running under the old key
+    /// is lost, and its message is redelivered under the new key.
     async fn rekey(&self, from: &ChatKey, to: &ChatKey, taken: Taken) -> Result<(), RekeyError>;
 
-    /// Messages that were given up.
+    /// Lists the dead letters, which are messages abandoned after their last attempt.
+    ///
+    /// See [`StoreExt::retry_dead_letter`] and [`StoreExt::discard_dead_letter`].
+    #[doc(alias = "dlq")]
     async fn dead_letters(&self) -> Result<Vec<DeadLetter>, StoreError>;
 
-    /// Puts a dead letter back (`retry`) or drops it; `false` where there is none of that ticket.
+    /// Requeues a dead letter if `retry` is `true`, and deletes it otherwise. Returns `false` if no
+    /// dead letter has this ticket.
+    ///
+    /// Backends implement this method. Callers should use [`StoreExt::retry_dead_letter`] or
+    /// [`StoreExt::discard_dead_letter`].
     async fn settle_dead_letter(&self, ticket: TicketId, retry: bool) -> Result<bool, CommitError>;
 
-    /// The group's time, ms since the Unix epoch: never behind what it judged a claim by.
+    /// Returns the cluster time in milliseconds since the Unix epoch. It is never earlier than the
+    /// time used to decide a previous task claim.
     fn now_ms(&self) -> u64;
 
-    /// Sees to it that a task of this body is there: a new one is first due at `due_ms`, one with
-    /// another body gets this one and `due_ms`, one with the same body stays as it is. `false` where
-    /// it has another body and an occurrence of it is claimed.
+    /// Creates or updates a scheduled task.
+    ///
+    /// A new task is first due at `due_ms`. An existing task with a different body gets the new
+    /// `body` and `due_ms`, and one with the same body is unchanged. Returns `false` if the body
+    /// differs but an occurrence is currently claimed.
     async fn ensure_task(&self, id: &str, due_ms: u64, body: Vec<u8>) -> Result<bool, CommitError>;
 
-    /// A task, as this node sees it.
+    /// Reads a task from this node's copy.
     async fn task(&self, id: &str) -> Result<Option<Task>, StoreError>;
 
-    /// Returns once the task is no longer as it was `seen`.
+    /// Waits until the task differs from `seen`.
     async fn task_changed(&self, id: &str, seen: Option<&Task>) -> Result<(), StoreError>;
 
-    /// Claims the occurrence of a task at `due_ms` for a live session; `None` where it is claimed,
-    /// past or still to come. The claim ends with the session.
+    /// Claims the occurrence due at `due_ms` for a live session. The claim ends with the session.
+    ///
+    /// Returns `None` if the occurrence is already claimed, finished or not yet due.
     async fn claim_task(
         &self,
         id: &str,
@@ -405,8 +451,10 @@ pub trait Store: Send + Sync + 'static {
         session: Incarnation,
     ) -> Result<Option<Claim>, CommitError>;
 
-    /// Ends a claimed occurrence and sets the next one; without one the task is removed. `false`
-    /// where the occurrence is not this session's.
+    /// Finishes a claimed occurrence and schedules the next one for `next_ms`. If `next_ms` is
+    /// `None`, the task is deleted.
+    ///
+    /// Returns `false` if `session` does not hold the claim.
     async fn finish_task(
         &self,
         id: &str,
@@ -415,7 +463,8 @@ pub trait Store: Send + Sync + 'static {
         next_ms: Option<u64>,
     ) -> Result<bool, CommitError>;
 
-    /// Gives a claimed occurrence back, for another to claim; `false` where it is not this session's.
+    /// Releases a claimed occurrence so that it can be claimed again. Returns `false` if `session`
+    /// does not hold the claim.
     async fn return_task(
         &self,
         id: &str,
@@ -423,22 +472,25 @@ pub trait Store: Send + Sync + 'static {
         session: Incarnation,
     ) -> Result<bool, CommitError>;
 
-    /// Until when a call made now may take; the store's own deadline for one operation.
+    /// Returns the deadline for a store operation that starts now.
     fn deadline(&self) -> BootInstant;
 
-    /// Keeps a file beside the rows, for [`FILE_DAYS`] from the last time it was kept; its name, which is
-    /// made of its bytes. After `Ok` it is on a majority of the group.
+    /// Stores a file and returns its ID, which is a hash of its contents.
+    ///
+    /// On success, a majority of the nodes have the file. It is retained for up to [`FILE_DAYS`]
+    /// days, and storing it again extends that time. The default implementation returns
+    /// `Unsupported`.
     async fn keep_file(&self, _bytes: Bytes) -> Result<BlobId, CommitError> {
         Err(CommitError::Unsupported { what: FILES })
     }
 
-    /// A file that was kept; `None` where it is not any more.
+    /// Loads a stored file. Returns `None` if the file has expired.
     async fn file(&self, _id: BlobId) -> Result<Option<Bytes>, StoreError> {
         Err(StoreError::Unsupported { what: FILES })
     }
 
-    /// Lets go of files whose time is over, and fetches those that this node lacks. To be called now and
-    /// then.
+    /// Deletes expired files and fetches the files that this node is missing. A running bot calls
+    /// this periodically.
     async fn tend_files(&self) -> Result<(), StoreError> {
         Err(StoreError::Unsupported { what: FILES })
     }

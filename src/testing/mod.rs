@@ -1,4 +1,11 @@
-//! The test kit: bots that share a hub, a clock that moves when told to, a provider that plays users.
+//! Tools for testing bots without a network.
+//!
+//! - [`ScriptedProvider`] simulates users.
+//! - [`MemoryHub`] replaces the cluster, so that several replicas can run in one process.
+//! - [`ManualClock`] advances only when the test tells it to.
+//! - [`SimCluster`] runs real nodes on a deterministic simulated network.
+//!
+//! This example crashes one replica in the middle of a conversation, and continues on another:
 //!
 //! ```
 //! use std::time::Duration;

@@ -229,7 +229,7 @@ async fn b5_a_sleep_as_long_as_settle_is_refused_and_a_shorter_one_sleeps() {
     let a = bots.start_with(make, |c| c.step_timeout(Duration::from_secs(5))).await;
     let ann = a.provider.user("ann");
     let refused = ann.says("long").await.hears_any().await.text;
-    assert!(refused.contains("5s") && refused.contains("settle"), "{refused}");
+    assert!(refused.contains("5s") && refused.contains("step_timeout"), "{refused}");
     ann.says("short").await;
     bots.pass(Duration::from_secs(5)).await;
     ann.hears("slept").await;
@@ -427,7 +427,7 @@ async fn b5_steps_in_a_circle_that_never_ask_fail_instead_of_running_for_ever() 
         _ => None,
     });
     let failed = failed.await;
-    assert!(failed.contains("circle") && failed.contains("no question"), "{failed}");
+    assert!(failed.contains("circle") && failed.contains("without asking a question"), "{failed}");
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! What is not lost, not doubled and not reordered.
 
+use std::num::ParseIntError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -176,11 +177,15 @@ async fn q6_the_author_says_which_failures_are_tried_again() {
     let counted = tries.clone();
     let a = bots.start(|bot: BotBuilder| {
         bot.failure_message("That did not work.")
-            .retry_if(|error, attempt| attempt < 2 && !error.to_string().contains("hopeless"))
+            .retry_if(|error, attempt| match error {
+                RuntimeError::Handler { source, .. } if source.is::<ParseIntError>() => false,
+                _ => attempt < 2,
+            })
             .on(Route::Any, async move |ctx| {
                 counted.fetch_add(1, Ordering::SeqCst);
                 match ctx.text() {
                     "hi" => Ok(ctx.reply("hello").await?),
+                    "hopeless" => Ok(ctx.text().parse::<u32>().map(drop)?),
                     text => Err(text.to_owned().into()),
                 }
             })

@@ -374,7 +374,7 @@ fn case_o7_every_error_names_what_it_is_about_and_what_to_do() {
     };
     let said = overdue.to_string();
     for part in
-        ["x:ann", "incarnation 7", "fence 42", "120000 ms", "NoQuorum", "start or reconnect"]
+        ["x:ann", "session 7", "fencing token 42", "120000 ms", "NoQuorum", "start or reconnect"]
     {
         assert!(said.contains(part), "{said}");
     }

@@ -246,11 +246,11 @@ async fn o2_a_file_that_cannot_be_said_is_refused_at_the_call() {
     let large = dir.path().join("large.bin");
     std::fs::File::create(&large).unwrap().set_len(1 << 40).unwrap();
     for (content, wanted) in [
-        (Content::photo(Path::new("no/such.png")), "the file no/such.png cannot be read"),
-        (Content::photo(Vec::new()), "the photo has 0 bytes; WhatsApp would show nothing"),
-        (Content::photo(vec![1; (5 << 20) + 1]), "has 5242881 bytes, and WhatsApp takes 5242880"),
-        (Content::document(large), "has 1099511627776 bytes, and the group takes 52428800"),
-        (Content::photo(dir.path()), "cannot be read"),
+        (Content::photo(Path::new("no/such.png")), "failed to read the file no/such.png"),
+        (Content::photo(Vec::new()), "the photo is empty (0 bytes), so WhatsApp"),
+        (Content::photo(vec![1; (5 << 20) + 1]), "is 5242881 bytes, but WhatsApp allows 5242880"),
+        (Content::document(large), "is 1099511627776 bytes, but the cluster allows 52428800"),
+        (Content::photo(dir.path()), "failed to read"),
     ] {
         let refused = bot.handle().post(&chat, content).await.unwrap_err();
         assert!(matches!(refused, PostError::Content(_)), "{refused}");

@@ -209,7 +209,7 @@ async fn g4_a_run_of_a_dead_replica_is_anothers() {
         _ => None,
     })
     .await;
-    assert!(said.contains("late") && said.contains("longer than it may"), "{said}");
+    assert!(said.contains("late") && said.contains("Job::timeout"), "{said}");
 }
 
 /// What an occurrence posts is posted once, also where it runs again.

@@ -138,7 +138,7 @@ async fn q8_a_time_of_zero_is_refused_by_its_name() {
     let bot = demo::flows(Bot::builder()).provider(ScriptedProvider::new("x")).store(store);
     let built = bot.coordination(coordination).conversation_timeout(zero).build().await;
     let refused = built.unwrap_err().to_string();
-    for option in ["turn_wait", "settle", "stop_within", "conversation_timeout"] {
+    for option in ["turn_wait", "step_timeout", "shutdown_timeout", "conversation_timeout"] {
         assert!(refused.contains(option), "{refused}");
     }
 }

@@ -220,7 +220,7 @@ async fn p1_td17_who_writes_more_than_a_chat_holds_is_heard_later_and_keeps_nobo
     }
     api.says(8, "hi");
     until("the other is heard", || api.sent_to(8) == ["heard"]).await;
-    told(&mut events, "it is kept, and handled after them").await;
+    told(&mut events, "deferred until the queue has space").await;
     // The rest comes while the others are on their way, and to a replica that takes over.
     gate.add_permits(SAID / 2);
     until("half of it is handled", || heard.lock().len() == SAID / 2).await;

@@ -25,13 +25,15 @@ type Read<T> = Result<T, Option<String>>;
 type Reading<T> = Pin<Box<dyn Future<Output = Read<T>> + Send>>;
 type Reader<T> = Box<dyn Fn(Arc<Message>) -> Reading<T> + Send + Sync>;
 
-/// An asynchronous check of an answer, as a bound. Implemented for async functions and closures of
-/// `&T`; nobody names it. See [`Script`](super::script::Script) for why it stands beside `AsyncFnOnce`.
+/// The trait bound for validators passed to [`Ask::verify`].
+///
+/// It is implemented for async functions and closures that take `&T`, so you do not need to
+/// implement it. See [`Script`](super::script::Script) for why it exists.
 pub trait Verify<'a, T: 'a, E>: Send + Sync + 'static {
-    /// What it returns.
+    /// The future that the validator returns.
     type Fut: Future<Output = Result<(), E>> + Send + 'a;
 
-    /// Checks one answer.
+    /// Validates one answer.
     fn run(self, answer: &'a T) -> Self::Fut;
 }
 
@@ -47,8 +49,11 @@ where
     }
 }
 
-/// A question, before it is awaited.
-#[must_use = "a question is asked when it is awaited"]
+/// A question that is sent when you await it. Created by [`Convo::ask`].
+///
+/// Use the builder methods to parse and validate the answer. They apply in the order you call them,
+/// and an invalid answer repeats the question.
+#[must_use = "a question is not sent until it is awaited"]
 pub struct Ask<'c, S, T = String> {
     convo: &'c mut Convo<S>,
     question: Question,
@@ -108,8 +113,8 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
 }
 
 impl<'c, S> Ask<'c, S, String> {
-    /// Shows these as buttons, or by number; other answers are taken, too. [`Ask::choice`] takes none
-    /// but these.
+    /// Suggests answers as buttons, or as a numbered list if the platform has no buttons. Other
+    /// answers are still accepted; use [`Ask::choice`] to reject them.
     pub fn buttons<B: Into<Button>>(mut self, buttons: impl IntoIterator<Item = B>) -> Self {
         self.question.add_buttons(buttons);
         let shown: Vec<(String, String)> = owned(&self.question.content);
@@ -123,7 +128,8 @@ impl<'c, S> Ask<'c, S, String> {
         Self { read, ..self }
     }
 
-    /// Takes the answer as a `T`; asks again with this text until it is one.
+    /// Parses the answer as a `T`. If parsing fails, sends `otherwise` and waits for another
+    /// answer.
     pub fn parse<T>(self, otherwise: impl Into<String>) -> Ask<'c, S, T>
     where
         T: FromStr + Send + 'static,
@@ -132,8 +138,11 @@ impl<'c, S> Ask<'c, S, String> {
         self.then(move |text| text.trim().parse().map_err(|_| otherwise.clone()))
     }
 
-    /// Takes one of these and nothing else: tapped, by its number, or as a word, however it is typed.
-    /// Asks again with the question until it is one.
+    /// Offers a fixed set of choices and returns the value of the selected one.
+    ///
+    /// The user can tap a button, or type a choice's number or title. Case, accents and surrounding
+    /// punctuation are ignored. Any other answer repeats the question.
+    #[doc(alias("select", "menu"))]
     pub fn choice<T, W, const N: usize>(self, choices: [(W, T); N]) -> Ask<'c, S, T>
     where
         T: Clone + Send + Sync + 'static,
@@ -142,7 +151,7 @@ impl<'c, S> Ask<'c, S, String> {
         self.one_of(choices.map(|(word, value)| (word.into(), value)))
     }
 
-    /// As [`Ask::choice`], of as many as there are at run time.
+    /// Like [`Ask::choice`], but accepts any iterator, for choices computed at run time.
     pub fn one_of<T, W>(self, choices: impl IntoIterator<Item = (W, T)>) -> Ask<'c, S, T>
     where
         T: Clone + Send + Sync + 'static,
@@ -167,7 +176,8 @@ impl<'c, S> Ask<'c, S, String> {
         Ask { convo, question, read }
     }
 
-    /// Takes yes or no, shown and understood in the user's language; also in English.
+    /// Offers yes and no buttons in the user's language and returns the answer as a `bool`. English
+    /// answers are always accepted.
     pub fn confirm(self) -> Ask<'c, S, bool> {
         let words = yes_and_no::of(self.convo.lang().as_deref());
         let [yes, no] = [true, false].map(|answer| Button::from(words.title(answer)));
@@ -244,7 +254,9 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
         Ask { convo: self.convo, question: self.question, read }
     }
 
-    /// Asks again where `check` finds fault: with its text, or with the question where that is empty.
+    /// Validates the answer. If `check` returns an error, sends the error text and waits for
+    /// another answer. An empty error text repeats the question.
+    #[doc(alias = "validate")]
     pub fn check<F, E>(self, check: F) -> Self
     where
         F: Fn(&T) -> Result<(), E> + Send + Sync + 'static,
@@ -256,15 +268,16 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
         })
     }
 
-    /// Like [`Ask::check`], for a check that itself has to wait: for a database, another service.
-    /// While it does, the answer is safe: where the step is cut, its next run is given it again
-    /// (guarantee C8).
+    /// Like [`Ask::check`], but for an async validator, such as a database lookup.
+    ///
+    /// If the step is interrupted during validation, the answer is not lost: the step's next run
+    /// receives it again.
     ///
     /// ```no_run
     /// # use botmesh::bot::{Convo, ConvoError};
     /// async fn street_exists(street: &String) -> Result<(), String> {
     ///     # let found = !street.is_empty();
-    ///     // ... ask the map ...
+    ///     // ... look up the street ...
     ///     if found { Ok(()) } else { Err(format!("There is no {street} here. Which one?")) }
     /// }
     /// # async fn step(c: &mut Convo<u32>) -> Result<(), ConvoError> {
@@ -290,14 +303,18 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
         Self { read, ..self }
     }
 
-    /// Gives up after so many answers that were none (at least one), with
-    /// [`ConvoError::AttemptsExhausted`]. A step that returns it ends the conversation.
+    /// Fails with [`ConvoError::AttemptsExhausted`] after `attempts` invalid answers (at least
+    /// one). By default, there is no limit.
+    ///
+    /// If the step returns that error, the conversation ends.
     pub fn attempts(mut self, attempts: u32) -> Self {
         self.question.attempts = Some(attempts.max(1));
         self
     }
 
-    /// What is said where the [`attempts`](Ask::attempts) are used up.
+    /// Sets the message sent when the user runs out of [`attempts`](Ask::attempts). By default,
+    /// nothing is sent.
+    #[doc(alias = "say_on_exhausted")]
     pub fn exhausted_message(mut self, content: impl Into<Content>) -> Self {
         self.question.exhausted = Some(Box::new(content.into()));
         self
@@ -308,8 +325,12 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
         self.exhausted_message(content)
     }
 
-    /// Goes on with `None` where no answer comes within this time of being asked. Each time it is
-    /// asked again the time begins anew; on another replica too, when that takes the chat.
+    /// Limits how long the question waits. Awaiting it then yields `None` if no answer arrives
+    /// within `time`.
+    ///
+    /// The timer restarts whenever the question is repeated, and when another replica takes over
+    /// the chat.
+    #[doc(alias = "within")]
     pub fn timeout(self, time: Duration) -> Within<'c, S, T> {
         Within { ask: self, time }
     }
@@ -320,8 +341,8 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
     }
 }
 
-/// A question that waits only so long.
-#[must_use = "a question is asked when it is awaited"]
+/// A question with a timeout. Created by [`Ask::timeout`].
+#[must_use = "a question is not sent until it is awaited"]
 pub struct Within<'c, S, T = String> {
     ask: Ask<'c, S, T>,
     time: Duration,

@@ -220,7 +220,11 @@ impl Checkpoint {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let checkpoint: Self = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
         if checkpoint.format > FORMAT {
-            return Err(format!("format {} is newer than {FORMAT}", checkpoint.format));
+            return Err(format!(
+                "checkpoint format {} is newer than the supported format {FORMAT}; upgrade this \
+                 replica",
+                checkpoint.format
+            ));
         }
         Ok(checkpoint)
     }

@@ -109,7 +109,7 @@ impl<S: State> Typed<S> {
     }
 
     fn not_migrated() -> BeginError {
-        BeginError::Undecodable("its migration made nothing of it".to_owned())
+        BeginError::Undecodable("the migration returned None".to_owned())
     }
 }
 

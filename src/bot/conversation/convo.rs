@@ -15,11 +15,15 @@ use crate::bot::user_state::{SharedState, UserState};
 use crate::content::{Button, Contact, Content, File, Location, Received};
 use crate::types::{ChatKey, Message};
 
-/// A conversation, lent to one of its steps.
+/// The context of a flow step. It holds the conversation's state and provides methods to send
+/// messages and ask questions.
 ///
-/// Neither owned nor `Clone`: no task that a step spawns can hold it, so cutting the step ends all
-/// it could say (guarantee C10). A step is a transaction over [`Convo::state`]: run again, it starts from
-/// the state at its entry, and its changes count when it returns `Ok`.
+/// A step is a transaction over [`Convo::state`]. Its changes take effect when it returns `Ok`, and
+/// a step that runs again starts from the state it was entered with.
+///
+/// A `Convo` is only borrowed and cannot be cloned, so a canceled step cannot send any more
+/// messages, even from a task that it spawned.
+#[doc(alias = "Conversation")]
 pub struct Convo<S> {
     /// The conversation's state.
     pub state: S,
@@ -41,15 +45,19 @@ impl<S> Convo<S> {
         &self.core
     }
 
-    /// Says something, in order: a text, or any other [`Content`]. With durability it leaves with the
-    /// commit that ends the turn, or after 100 ms of a longer step.
+    /// Sends text or other [`Content`] to the chat. Messages are delivered in order.
+    ///
+    /// With durability, the message is sent after the turn commits, or after 100 ms if the step is
+    /// still running.
+    #[doc(alias("send", "send_message", "reply"))]
     pub async fn say(&mut self, content: impl Into<Content>) -> Result<(), ConvoError> {
         let content = content.into();
         self.core.say(content).await
     }
 
-    /// Asks a question; awaiting it yields the next message's text. One that has none, a sticker say, is
-    /// no answer: it is asked again.
+    /// Asks a question. Awaiting the result yields the text of the user's next message.
+    ///
+    /// A message without text, such as a sticker, repeats the question.
     ///
     /// ```no_run
     /// # use botmesh::bot::{Convo, ConvoError};
@@ -58,16 +66,17 @@ impl<S> Convo<S> {
     /// let count: u32 = c.ask("How many?").parse("A number, please.").attempts(3).await?;
     /// let drink = c.ask("Which?").choice([("Tea", 't'), ("Coffee", 'c')]).await?;
     /// let sure = c.ask("Sure?").confirm().await?;
-    /// let city = c.ask("City?").within(std::time::Duration::from_secs(120)).await?;
+    /// let city = c.ask("City?").timeout(std::time::Duration::from_secs(120)).await?;
     /// if city.is_none() { c.say("Later, then.").await?; }
     /// # Ok(()) }
     /// ```
+    #[doc(alias = "prompt")]
     pub fn ask(&mut self, question: impl Into<Content>) -> Ask<'_, S> {
         let text = |message: &Message| Some(message.text.clone()).filter(|t| !t.trim().is_empty());
         Ask::new(self, question.into(), text)
     }
 
-    /// Asks for a picture, a recording or a file, and again until one comes.
+    /// Asks for an image, recording or other file, and repeats the question until one arrives.
     pub fn ask_media(&mut self, question: impl Into<Content>) -> Ask<'_, S, File> {
         Ask::new(self, question.into(), |message| match message.received() {
             Received::File(file) => Some(file),
@@ -75,14 +84,15 @@ impl<S> Convo<S> {
         })
     }
 
-    /// Loads a file that was sent: what [`Convo::ask_media`] yields. One that has more than so many bytes is not
-    /// read to its end.
+    /// Downloads a file returned by [`Convo::ask_media`]. Fails as soon as the download exceeds
+    /// `bytes_max` bytes.
+    #[doc(alias("download", "attachment"))]
     pub async fn media(&self, file: &File, bytes_max: u64) -> Result<Bytes> {
         let scope = self.core.scope()?;
         Ok(scope.load_file(file, bytes_max).await?)
     }
 
-    /// Asks for a place, and again until one comes.
+    /// Asks for a location, and repeats the question until one arrives.
     pub fn ask_location(&mut self, question: impl Into<Content>) -> Ask<'_, S, Location> {
         Ask::new(self, question.into(), |message| match message.received() {
             Received::Location(location) => Some(location),
@@ -90,7 +100,7 @@ impl<S> Convo<S> {
         })
     }
 
-    /// Asks for somebody's name and number, and again until they come.
+    /// Asks for a contact, and repeats the question until one arrives.
     pub fn ask_contact(&mut self, question: impl Into<Content>) -> Ask<'_, S, Contact> {
         Ask::new(self, question.into(), |message| match message.received() {
             Received::Contact(contact) => Some(contact),
@@ -98,19 +108,21 @@ impl<S> Convo<S> {
         })
     }
 
-    /// What is done when the user is silent for this long at a question of this step. It begins
-    /// anew at each question, ends with the step, and like all timers acts only under the chat's
-    /// turn; on another replica it is armed by the code that runs there again.
+    /// Sets what happens if the user does not answer a question in this step within `after`.
+    ///
+    /// The timer restarts at each question and ends with the step. It acts only while this replica
+    /// holds the chat's turn. If another replica takes over, it sets the timer again when it
+    /// replays the step.
     pub fn idle(&mut self, after: Duration, idle: Idle) {
         self.core.set_idle(after, idle);
     }
 
-    /// Shows that the bot writes, for work that takes a while. Platforms that have no such thing show nothing.
+    /// Shows a typing indicator. Does nothing if the platform has none.
     pub async fn typing(&self) -> Result<(), ConvoError> {
         Ok(self.core.scope()?.typing().await?)
     }
 
-    /// Says something in another chat. Said once, also where this step has to run again.
+    /// Sends a message to another chat. It is posted only once, even if the step runs again.
     pub async fn post(&mut self, chat: &ChatKey, content: impl Into<Content>) -> Result {
         let scope = self.core.scope()?;
         match self.core.next_post() {
@@ -119,8 +131,9 @@ impl<S> Convo<S> {
         }
     }
 
-    /// Says something in this chat at that time. The key is yours: the same one again moves the reminder and
-    /// changes what it says.
+    /// Schedules a message to this chat for the time `at`.
+    ///
+    /// You choose the `key`. Reusing a key replaces that reminder's time and content.
     pub async fn remind(&self, key: &str, at: SystemTime, content: impl Into<Content>) -> Result {
         let (scope, content) = (self.core.scope()?, content.into());
         match self.core.is_replaying() {
@@ -129,32 +142,39 @@ impl<S> Convo<S> {
         }
     }
 
-    /// Takes a reminder back.
+    /// Cancels the reminder with this key, if there is one.
     pub async fn cancel_reminder(&self, key: &str) -> Result {
         let scope = self.core.scope()?;
         if self.core.is_replaying() { Ok(()) } else { scope.remind(key, None).await }
     }
 
-    /// This user's state, as [`Ctx::user`](crate::bot::context::Ctx::user) has it.
+    /// Returns the user's persistent state. See [`Ctx::user`](crate::bot::context::Ctx::user).
     pub fn user<T: State + Default>(&self) -> Result<UserState<'_, T>, ConvoError> {
         let scope = self.core.scope()?;
         let chat = scope.chat().clone();
         Ok(UserState::new(scope, &chat))
     }
 
-    /// State that all chats share, by its name. See [`Ctx::shared`](crate::bot::context::Ctx::shared).
+    /// Returns the state named `name`, which all chats share. See
+    /// [`Ctx::shared`](crate::bot::context::Ctx::shared).
     pub fn shared<T: State + Default>(&self, name: &str) -> Result<SharedState<T>, ConvoError> {
         Ok(SharedState::new(self.core.scope()?, name))
     }
 
-    /// A person takes this chat over, from the next message on; this conversation waits as it is. See
-    /// [`BotHandle::hand_to_person`](crate::bot::handle::BotHandle::hand_to_person).
+    /// Hands the chat off to a human, starting with the next message, and pauses this conversation.
+    /// See [`BotHandle::hand_to_person`](crate::bot::handle::BotHandle::hand_to_person).
+    #[doc(alias = "handoff")]
     pub async fn hand_to_person(&self) -> Result {
         let scope = self.core.scope()?;
         if self.core.is_replaying() { Ok(()) } else { scope.hand_to_person().await }
     }
 
-    /// Waits. Longer than `settle` is refused: the step would be cut and run again for ever.
+    /// Pauses the step for `time`, while holding the chat's turn.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ConvoError::SleepTooLong`] unless `time` is shorter than the [step
+    /// timeout](crate::bot::Coordination::step_timeout).
     pub async fn sleep(&mut self, time: Duration) -> Result<(), ConvoError> {
         let scope = self.core.scope()?;
         let limit = scope.step_timeout();
@@ -165,24 +185,26 @@ impl<S> Convo<S> {
         self.check()
     }
 
-    /// The chat.
+    /// Returns the key of the current chat.
     pub fn chat(&self) -> Result<ChatKey, ConvoError> {
         Ok(self.core.scope()?.chat().clone())
     }
 
-    /// The user's language as the last message told it, a BCP 47 tag.
+    /// Returns the user's language as a BCP 47 tag, if the last message reported it.
     pub fn lang(&self) -> Option<String> {
         self.core.heard().and_then(|message| message.lang.clone())
     }
 
-    /// Whether this conversation may still act; the error says why not. For long work between two
-    /// questions.
+    /// Returns an error if the conversation was interrupted or lost its turn. Call it during
+    /// long-running work between questions.
     pub fn check(&self) -> Result<(), ConvoError> {
         self.core.scope().map(|_| ())
     }
 
-    /// Shows what was answered, with a yes and these for what may be wrong. Yes goes on to the step that follows;
-    /// another leads to its step, whose [`next`](Convo::next) returns here.
+    /// Sends a summary for the user to confirm or correct.
+    ///
+    /// The user sees a yes button and one button per entry in `parts`. Yes continues with the next
+    /// step. Any other button goes to its step, and that step's [`next`](Convo::next) returns here.
     ///
     /// ```no_run
     /// # use botmesh::bot::{Convo, Next, Result};
@@ -206,22 +228,22 @@ impl<S> Convo<S> {
         Ok(wrong.map_or_else(Next::following, Next::correct))
     }
 
-    /// On to the step that follows; past the last one the conversation ends.
+    /// Continues with the next step. After the last step, ends the conversation.
     pub fn next<K: Steps>(&self) -> Result<Next<K>> {
         Ok(Next::following())
     }
 
-    /// On to this step.
+    /// Continues with the given step.
     pub fn goto<K: Steps>(&self, step: K) -> Result<Next<K>> {
         Ok(Next::goto(step))
     }
 
-    /// The conversation ends.
+    /// Ends the conversation.
     pub fn end<K: Steps>(&self) -> Result<Next<K>> {
         Ok(Next::end())
     }
 
-    /// This conversation ends and another begins with this state, under the same turn.
+    /// Ends this conversation and starts `flow` with `state`, in the same turn.
     pub fn switch<K: Steps, T: State>(&mut self, flow: FlowId<T>, state: T) -> Result<Next<K>> {
         if !self.core.scope()?.knows_flow(flow.name()) {
             return Err(EnterError::UnknownFlow { flow: flow.name().to_owned() }.into());

@@ -55,8 +55,8 @@ pub(crate) enum Due {
     Over,
 }
 
-/// What is done when a user is silent for a while. Data, not a callback: that could not borrow the
-/// conversation. See [`Convo::idle`](super::convo::Convo::idle).
+/// The action to take when a user does not answer in time. See
+/// [`Convo::idle`](super::convo::Convo::idle).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Idle {
     text: String,
@@ -64,12 +64,12 @@ pub struct Idle {
 }
 
 impl Idle {
-    /// Says this, once in each wait, and goes on waiting.
+    /// Sends `text` once per question and keeps waiting.
     pub fn say(text: impl Into<String>) -> Self {
         Self { text: text.into(), ends: false }
     }
 
-    /// Says this and ends the conversation.
+    /// Sends `text` and ends the conversation.
     pub fn end(text: impl Into<String>) -> Self {
         Self { text: text.into(), ends: true }
     }

@@ -18,11 +18,13 @@ use super::steps::{Next, Steps};
 use crate::bot::error::{Result, panic_text};
 use crate::content::is_same_word;
 
-/// A flow, before it is given to [`BotBuilder::flow`](crate::bot::builder::BotBuilder::flow).
+/// A multi-step conversation. Register it with
+/// [`BotBuilder::flow`](crate::bot::builder::BotBuilder::flow).
 ///
-/// The unit of hand-over is the step: one that runs again on another replica starts from the state
-/// at its entry. What it *said* is not said again (with durability); what it *did* outside is done
-/// again, so do it last in its step, or make it harmless to repeat.
+/// If another replica takes over the chat, it runs the current step again, starting from the state
+/// that the step was entered with. With durability, the step's messages are not sent again.
+/// External side effects do run again, so make them idempotent or put them last in their step.
+#[doc(alias("Dialog", "Wizard", "Scene", "FSM"))]
 pub struct Flow<S> {
     code: Typed<S>,
     plan: FlowOptions,
@@ -74,7 +76,7 @@ impl FlowOptions {
 }
 
 impl<S: State> Flow<S> {
-    /// The flow of that id, run by an async function or closure.
+    /// Creates a flow from an async function or closure that runs one step per call.
     ///
     /// ```
     /// use botmesh::bot::{Convo, Flow, FlowId, Next, Result};
@@ -100,11 +102,14 @@ impl<S: State> Flow<S> {
         Self { code, plan: FlowOptions::new(id.name, false), state: PhantomData }
     }
 
-    /// A conversation that is one function from beginning to end, without steps: what
-    /// [`BotBuilder::conversation`](crate::bot::builder::BotBuilder::conversation) makes, with options.
+    /// Creates a conversation from a single async function without steps. This is like
+    /// [`BotBuilder::conversation`](crate::bot::builder::BotBuilder::conversation), but lets you
+    /// set options.
     ///
-    /// It lives in the memory of one replica, since its stack cannot be stored. Where another
-    /// replica takes the chat, the [`Handover`](crate::bot::handover::Handover)'s fallback decides.
+    /// A suspended function cannot be stored, so the conversation exists only in one replica's
+    /// memory. If another replica takes over the chat,
+    /// [`Handover::fallback`](crate::bot::Handover::fallback) applies.
+    #[doc(alias = "of_one_piece")]
     pub fn from_fn<F>(id: FlowId<S>, dialogue: F) -> Self
     where
         F: Clone + AsyncFnOnce(&mut Convo<S>) -> Result + for<'a> Dialogue<'a, S>,
@@ -121,40 +126,50 @@ impl<S: State> Flow<S> {
         Self::from_fn(id, dialogue)
     }
 
-    /// Its checkpoint is kept until it ends: any replica continues it, after any restart. Says
-    /// nothing to a conversation of one piece.
+    /// Stores the flow's checkpoint until the flow ends, so that any replica can resume it, even
+    /// after a restart.
+    ///
+    /// Has no effect on a flow created with [`Flow::from_fn`].
+    #[doc(alias = "durable")]
     #[must_use]
     pub fn persistent(mut self) -> Self {
         self.plan.persistent = !self.plan.stackful;
         self
     }
 
-    /// This word ends it, at any question and however it is typed, with this reply. May be called again,
-    /// for other words and languages.
+    /// Ends the conversation and sends `reply` if the user answers any question with `word`.
+    ///
+    /// Case, accents and surrounding punctuation are ignored. Call this again to add more words or
+    /// languages.
     #[must_use]
     pub fn cancel_on(mut self, word: impl Into<String>, reply: impl Into<String>) -> Self {
         self.plan.cancel.push((word.into(), reply.into()));
         self
     }
 
-    /// This word goes back by a step, at any question and however it is typed: the step before asks again, from
-    /// the state that it had. May be called again, for other words. Says nothing to a conversation of one piece.
+    /// Returns to the previous step if the user answers any question with `word`. That step asks
+    /// again, starting from the state it was entered with.
+    ///
+    /// Case, accents and surrounding punctuation are ignored. Call this again to add more words.
+    /// Has no effect on a flow created with [`Flow::from_fn`].
     #[must_use]
     pub fn back_on(mut self, word: impl Into<String>) -> Self {
         self.plan.back.push(word.into());
         self
     }
 
-    /// How long its questions wait that do not say it themselves ([`within`](super::ask::Ask::within));
-    /// then it ends. Without it, the bot's
-    /// [`conversation_timeout`](crate::bot::builder::BotBuilder::conversation_timeout) holds.
+    /// Sets how long each question waits for an answer before the conversation ends. Defaults to
+    /// the bot's [`conversation_timeout`](crate::bot::builder::BotBuilder::conversation_timeout).
+    ///
+    /// [`Ask::timeout`](super::ask::Ask::timeout) overrides this for one question.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.plan.timeout = Some(timeout);
         self
     }
 
-    /// What is said when it ends for want of an answer; nothing by default.
+    /// Sets the message sent when the conversation times out. By default, nothing is sent.
+    #[doc(alias = "say_on_timeout")]
     #[must_use]
     pub fn timeout_message(mut self, text: impl Into<String>) -> Self {
         self.plan.timeout_text = Some(text.into());
@@ -167,16 +182,21 @@ impl<S: State> Flow<S> {
         self.timeout_message(text)
     }
 
-    /// Raise it where the meaning of a step or of the state changed though their names did not:
-    /// stored conversations of another version go through [`Flow::migrate`], or to the fallback.
+    /// Sets the flow's version. Defaults to 1.
+    ///
+    /// Increase it when the meaning of a step or of the state changes but the names stay the same.
+    /// Conversations stored under another version go through [`Flow::migrate`]. Without a
+    /// migration, the [`Fallback`](crate::bot::Fallback) applies.
     #[must_use]
     pub fn version(mut self, version: u32) -> Self {
         self.plan.version = version;
         self
     }
 
-    /// Makes a state of one that an earlier version stored and that does not decode any more, or
-    /// was stored under another [`Flow::version`]. `None` = it cannot; the fallback decides.
+    /// Sets a function that converts stored state from another version of the flow.
+    ///
+    /// It runs if the state no longer deserializes or was stored under another [`Flow::version`].
+    /// If it returns `None`, the [`Fallback`](crate::bot::Fallback) applies.
     ///
     /// ```
     /// # use botmesh::bot::{Convo, Flow, FlowId, Next, Result};
@@ -186,7 +206,7 @@ impl<S: State> Flow<S> {
     /// struct Visit { guests: u32 }
     /// const VISIT: FlowId<Visit> = FlowId::new("visit");
     /// # async fn visit(_: At, c: &mut Convo<Visit>) -> Result<Next<At>> { c.end() }
-    /// // Guests were a text once.
+    /// // An earlier version stored `guests` as a string.
     /// let flow = Flow::new(VISIT, visit).persistent().migrate(|old| {
     ///     Some(Visit { guests: old.get("guests")?.as_str()?.parse().ok()? })
     /// });
@@ -224,7 +244,7 @@ impl AnyFlow {
     /// one of a step, which nothing outlives that it left half done.
     pub(crate) fn begin(&self, core: Arc<Core>, from: StartPoint) -> Result<Running, BeginError> {
         catch_unwind(AssertUnwindSafe(|| self.code.begin(core, from))).unwrap_or_else(|panic| {
-            let why = format!("its code panicked: {}", panic_text(&*panic));
+            let why = format!("the flow panicked: {}", panic_text(&*panic));
             Err(BeginError::Undecodable(why))
         })
     }

@@ -7,25 +7,28 @@ use std::marker::PhantomData;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// What a flow may keep between its questions: serialised at each step's entry, and given to the
-/// replica that continues.
+/// The trait bound for state that the bot stores. It is implemented for every thread-safe type that
+/// implements `Serialize` and `Deserialize`.
+///
+/// A flow's state is serialized at the start of each step, so that another replica can resume it.
 pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {}
 impl<S: Serialize + DeserializeOwned + Send + Sync + 'static> State for S {}
 
-/// Names a flow or a conversation, and the type of its state. A `const`, so that any function can
-/// enter it with the right state or not compile.
+/// The name of a flow, together with the type of its state.
+///
+/// Declare it as a `const`. Entering the flow with the wrong state type is then a compile error.
 pub struct FlowId<S> {
     pub(crate) name: &'static str,
     state: PhantomData<fn(S)>,
 }
 
 impl<S> FlowId<S> {
-    /// The flow of that name.
+    /// Creates an ID with the given name, which must be unique within the bot.
     pub const fn new(name: &'static str) -> Self {
         Self { name, state: PhantomData }
     }
 
-    /// The name.
+    /// Returns the flow's name.
     pub const fn name(&self) -> &'static str {
         self.name
     }

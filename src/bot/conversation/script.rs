@@ -4,14 +4,15 @@ use super::convo::Convo;
 use super::steps::Next;
 use crate::bot::error::Result;
 
-/// The code of a flow, as a bound: an async function or closure of a step and a [`Convo`], whose
-/// future is `Send`. Implemented for all of them; nobody names it.
+/// The trait bound for the function passed to [`Flow::new`](crate::Flow::new).
 ///
-/// `AsyncFnOnce` beside it drives the compiler's inference; this carries `Send`, which stable Rust
-/// cannot yet say of an async closure's future. The closure is cloned for each run, so it may own
-/// what it captured.
+/// It is implemented for async functions and closures that take a step and a [`Convo`], so you do
+/// not need to implement it. The closure is cloned for each run, so it can own its captures.
+///
+/// This trait requires the returned future to be `Send`, which stable Rust cannot express for an
+/// async closure. The accompanying `AsyncFnOnce` bound drives type inference.
 pub trait Script<'a, S: 'a, K>: Send + Sync + 'static {
-    /// What it returns.
+    /// The future that the function returns.
     type Fut: Future<Output = Result<Next<K>>> + Send + 'a;
 
     /// Runs one step.
@@ -30,12 +31,13 @@ where
     }
 }
 
-/// The code of a conversation without steps, as a bound. See [`Script`].
+/// The trait bound for a conversation written as a single function. See [`Script`] for why it
+/// exists.
 pub trait Dialogue<'a, S: 'a>: Send + Sync + 'static {
-    /// What it returns.
+    /// The future that the function returns.
     type Fut: Future<Output = Result> + Send + 'a;
 
-    /// Runs it.
+    /// Runs the conversation.
     fn run(self, c: &'a mut Convo<S>) -> Self::Fut;
 }
 

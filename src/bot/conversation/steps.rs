@@ -1,22 +1,22 @@
 //! The steps of a flow as an enum, so that a missing step does not compile.
 
-/// The steps of a flow, in order. Made by [`steps!`](super::steps).
+/// An enum that lists a flow's steps in order. Declare one with [`steps!`](crate::steps).
 pub trait Steps: Copy + Send + Sync + 'static {
-    /// All of them, in order.
+    /// Returns all steps in order.
     fn all() -> &'static [Self];
 
-    /// The name a checkpoint keeps.
+    /// Returns the name under which checkpoints store this step.
     fn name(self) -> &'static str;
 
-    /// Where in [`Steps::all`].
+    /// Returns this step's position in [`Steps::all`].
     fn index(self) -> usize;
 
-    /// The step after this one.
+    /// Returns the next step, or `None` if this is the last one.
     fn following(self) -> Option<Self> {
         Self::all().get(self.index() + 1).copied()
     }
 
-    /// The step of that name.
+    /// Returns the step with the given name, if there is one.
     fn named(name: &str) -> Option<Self> {
         Self::all().iter().copied().find(|step| step.name() == name)
     }
@@ -31,7 +31,8 @@ pub trait Steps: Copy + Send + Sync + 'static {
 /// assert!(At::Item.following() == Some(At::Quantity));
 /// ```
 ///
-/// A step's name is what checkpoints keep; a variant may be renamed under an old name with `= ".."`.
+/// Checkpoints store each step by name. To rename a variant without breaking stored conversations,
+/// keep its old name with `= "OldName"`.
 #[macro_export]
 macro_rules! steps {
     ($(#[$meta:meta])* $vis:vis enum $name:ident {
@@ -59,7 +60,7 @@ macro_rules! steps {
     (@name $step:ident) => { stringify!($step) };
 }
 
-/// Where a step goes next; made by [`Convo::next`], [`Convo::goto`],
+/// The transition that a step returns. Created by [`Convo::next`], [`Convo::goto`],
 /// [`Convo::switch`] and [`Convo::end`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Next<K>(pub(crate) Transition<K>);

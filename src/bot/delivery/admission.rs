@@ -173,7 +173,7 @@ impl Inbox for BotInbox {
                 events.error(None, RuntimeError::Item { provider, at, why });
             }
             Notice::Unknown { kind } => {
-                tracing::debug!(%provider, %kind, "an event of a kind that nobody handles");
+                tracing::debug!(%provider, %kind, "ignoring a provider event of an unsupported kind");
                 events.counts.unknown(provider);
             }
             Notice::Receipt(receipt) => events.emit(Event::Receipt { receipt }),
@@ -203,14 +203,19 @@ impl BotInbox {
     /// The messages as they are journaled, where all are acceptable and the bot takes any.
     fn check(&self, messages: &[Message]) -> Result<Vec<Admit>, DeliverError> {
         if self.services.phase() > Phase::Open {
-            return Err(unavailable("this replica is stopping; ask another"));
+            return Err(unavailable("this replica is shutting down; retry on another replica"));
         }
         if self.services.drain.refuses(self.services.clock.now()) {
-            return Err(unavailable("this replica is drained, to be stopped; ask another"));
+            return Err(unavailable(
+                "this replica is drained for shutdown; retry on another replica",
+            ));
         }
         for message in messages {
             if message.kind.starts_with(OWN_KINDS) {
-                let why = format!("the kind {:?} is the bot's own", message.kind);
+                let why = format!(
+                    "the message kind {:?} is reserved for Botmesh; use another kind",
+                    message.kind
+                );
                 return Err(DeliverError::Invalid { id: message.id.clone(), why });
             }
         }
@@ -239,11 +244,11 @@ impl BotInbox {
     async fn admit(&self, messages: Vec<Admit>) -> Result<Vec<Delivered>, DeliverError> {
         let (answer, answered) = oneshot::channel();
         let intake = &self.services.intake.sender;
-        intake
-            .try_send(PendingDelivery { messages, answer })
-            .map_err(|_| unavailable(format!("{WAITING_MAX} deliveries wait already")))?;
+        intake.try_send(PendingDelivery { messages, answer }).map_err(|_| {
+            unavailable(format!("{WAITING_MAX} deliveries are already queued; retry later"))
+        })?;
         // The task drops an answer only where it ends: nothing of it was admitted then.
-        answered.await.unwrap_or_else(|_| Err(unavailable("this replica is stopping")))
+        answered.await.unwrap_or_else(|_| Err(unavailable("this replica is shutting down")))
     }
 
     /// An admission of its own: what comes through one connection has nothing to gather with.
@@ -327,7 +332,9 @@ impl BotInbox {
                     continue;
                 }
                 Begun::Taking => {
-                    return Err(unavailable("this message is being taken; send it again"));
+                    return Err(unavailable(
+                        "another delivery of this message is in progress; retry later",
+                    ));
                 }
             };
             // Dropped here, as with a caller who has gone, it is not taken.
@@ -398,7 +405,7 @@ async fn admit_batch(services: &Services, mut batch: Vec<PendingDelivery>) {
             admissions
         }
         Err(error) => {
-            tracing::debug!(%error, "messages were not admitted");
+            tracing::debug!(%error, "failed to admit messages");
             for waiting in batch {
                 // The caller may have gone.
                 let _ = waiting.answer.send(Err(unavailable(error.to_string())));
@@ -430,7 +437,7 @@ pub(crate) fn waiting(admission: &Admission) -> Option<TicketId> {
 /// A message is counted, and not handled, where its id was seen before.
 fn duplicate(services: &Services, same_body: bool) {
     if !same_body {
-        tracing::warn!("a message id came again with another body; it was not handled");
+        tracing::warn!("ignoring a message that reuses a known ID with a different body");
     }
     services.events.counts.duplicate(same_body);
 }
@@ -475,7 +482,9 @@ fn delivered(services: &Services, admission: Admission) -> Result<Delivered, Del
             duplicate(services, same_body);
             Ok(Delivered { duplicate: true })
         }
-        Admission::Full(limit) => Err(unavailable(format!("the bound {limit:?} is met"))),
+        Admission::Full(limit) => {
+            Err(unavailable(format!("the {limit:?} limit is reached; retry later")))
+        }
     }
 }
 

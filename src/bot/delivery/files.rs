@@ -49,7 +49,7 @@ async fn read_file(path: PathBuf, size: u64) -> io::Result<Vec<u8>> {
 /// Refuses what the group does not keep, whatever the platform takes.
 fn check(media: &Media, bytes: u64) -> Result<(), ContentError> {
     let (kind, max) = (Kind::of(media.kind), BLOB_BYTES_MAX as u64);
-    let platform = "the group".to_owned();
+    let platform = "the cluster".to_owned();
     match bytes > max {
         true => Err(ContentError::LargeFile { platform, kind, bytes, max }),
         false => Ok(()),
@@ -73,7 +73,7 @@ pub(crate) async fn load(
 ) -> Result<Option<Content>, SendError> {
     let kept = content.media.as_ref().and_then(|media| media.file.as_ref());
     let Some(file) = kept else { return Ok(None) };
-    let gone = || SendError::Refused { why: "its file is not kept any more".to_owned() };
+    let gone = || SendError::Refused { why: "the attachment has expired".to_owned() };
     let id = file.sha256.parse().map_err(|_| gone())?;
     let found = store.file(id).await;
     let found = found.map_err(|error| SendError::Transport { why: error.to_string() })?;

@@ -199,7 +199,8 @@ pub(crate) struct Shut {
 impl Shut {
     /// An error where waiting would be for nothing.
     pub(crate) fn or_refused(self) -> Result<(), SendError> {
-        let why = "the platform refuses this account; an earlier error says why".to_owned();
+        let why =
+            "the platform rejects this account; see the earlier error for the cause".to_owned();
         if self.refused { Err(SendError::Misconfigured { why }) } else { Ok(()) }
     }
 }

@@ -115,7 +115,8 @@ impl Later {
             let mut known = known.lock();
             if known.all >= KEPT_MAX {
                 return Err(unavailable(format!(
-                    "{KEPT_MAX} messages wait for room in their chats"
+                    "{KEPT_MAX} messages are already deferred because their chat queues are \
+                         full"
                 )));
             }
             known.last += 1;
@@ -136,7 +137,8 @@ impl Later {
         self.added.notify_one();
         if is_first {
             let (provider, at) = (message.channel.clone(), format!("message {:?}", message.id));
-            let why = "its chat has as many messages waiting as one may have; it is kept, and handled after them";
+            let why =
+                "the chat's queue is full, so the message is deferred until the queue has space";
             let error = RuntimeError::Item { provider, at, why: why.to_owned() };
             services.events.error(Some(message.chat.clone()), error);
         }
@@ -153,10 +155,10 @@ impl Later {
                 }
                 Ok(_) => {
                     if let Err(error) = self.bring_once(services, lead).await {
-                        tracing::debug!(%error, "messages that were kept wait on");
+                        tracing::debug!(%error, "failed to admit deferred messages; retrying");
                     }
                 }
-                Err(error) => tracing::debug!(%error, "what is kept cannot be read yet"),
+                Err(error) => tracing::debug!(%error, "failed to read deferred messages; retrying"),
             }
             tokio::select! {
                 biased;

@@ -126,7 +126,7 @@ async fn pass(
     {
         Ok(page) => page,
         Err(error) => {
-            tracing::warn!(room = %hidden(room), %error, "the outbox cannot be read");
+            tracing::warn!(room = %hidden(room), %error, "failed to read the outbox; retrying");
             return Pass::Wait(tries.failed(services.clock.now()));
         }
     };
@@ -216,7 +216,7 @@ async fn mark(services: &Services, room: &str, up_to: u64, me: Incarnation) -> O
             Ok(false) => return Some(Pass::GiveUp),
             // Recording it twice is harmless.
             Err(error) => {
-                tracing::warn!(room = %hidden(room), %error, "what was sent is not recorded yet");
+                tracing::warn!(room = %hidden(room), %error, "failed to mark a reply as sent; retrying");
                 let until = services.clock.now() + back_off(attempt);
                 tokio::select! {
                     biased;
@@ -272,7 +272,7 @@ async fn send(
         // It was under way. Decided here, as long as the outbox is ours; the next to have it would
         // take it for one that was never tried.
         () = services.reached(Phase::Cutting) => {
-            let why = "the bot stopped before its answer came".to_owned();
+            let why = "the bot stopped before the platform responded".to_owned();
             Err(SendError::OutcomeUnknown { why })
         }
     };
@@ -280,7 +280,7 @@ async fn send(
     match sent {
         Ok(_) => Sent::Yes,
         Err(SendError::OutcomeUnknown { why }) => {
-            tracing::debug!(room = %chat, id = %entry.id, %why, "it may have arrived");
+            tracing::debug!(room = %chat, id = %entry.id, %why, "reply may have been delivered");
             match unknown(services, chat, entry) {
                 OnUnknown::Drop => Sent::Yes,
                 // Whoever has the outbox next decides.
@@ -307,7 +307,7 @@ async fn send(
             Sent::Later(retry_after)
         }
         Err(error @ (SendError::ProviderNotLeader { .. } | SendError::Transport { .. })) => {
-            tracing::debug!(room = %chat, id = %entry.id, %error, "not sent yet");
+            tracing::debug!(room = %chat, id = %entry.id, %error, "send failed; retrying");
             Sent::Later(tries.failed(services.clock.now()))
         }
         Err(error @ SendError::Misconfigured { .. }) => {
@@ -341,7 +341,7 @@ async fn given_up(
         Ok(()) => Sent::Yes,
         // It keeps its place until it has another.
         Err(error) => {
-            tracing::debug!(id = %entry.id, %error, "a reply is not given up yet");
+            tracing::debug!(id = %entry.id, %error, "failed to store an undelivered reply; retrying");
             Sent::Later(tries.failed(services.clock.now()))
         }
     }

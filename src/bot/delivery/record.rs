@@ -68,7 +68,10 @@ pub(crate) fn admit(message: &Message) -> Result<Admit, DeliverError> {
     crate::types::check_key("message id", &message.id).map_err(|e| invalid(e.to_string()))?;
     let body = serde_json::to_vec(message).map_err(|error| invalid(error.to_string()))?;
     if body.len() > VALUE_BYTES_MAX {
-        return Err(invalid(format!("{} bytes, at most {VALUE_BYTES_MAX} fit", body.len())));
+        return Err(invalid(format!(
+            "the message is {} bytes, but the limit is {VALUE_BYTES_MAX}",
+            body.len()
+        )));
     }
     Ok(Admit {
         id: message.id.clone(),

@@ -129,22 +129,24 @@ async fn under_lease(
     // Programs load files themselves.
     let program = services.platforms.get(provider.id()).is_some_and(|one| one.program);
     // Before it is sent: what ends here has certainly not arrived.
-    let not_loaded = |why: &str| Err(SendError::Transport { why: format!("its file: {why}") });
+    let not_loaded = |why: &str| {
+        Err(SendError::Transport { why: format!("failed to load the attachment: {why}") })
+    };
     let loaded = match program || content.media.is_none() {
         true => None,
         false => tokio::select! {
             biased;
             loaded = files::load(&*services.store, content) => loaded?,
-            () = lost(services, provider.id(), me) => return not_loaded("the lease ended first"),
-            () = services.reached(Phase::Cutting) => return not_loaded("the bot stopped first"),
+            () = lost(services, provider.id(), me) => return not_loaded("the lease ended"),
+            () = services.reached(Phase::Cutting) => return not_loaded("the bot stopped"),
             () = services.clock.sleep_until(services.clock.now() + timeout) => {
-                return not_loaded("it was not loaded in time");
+                return not_loaded("timed out");
             }
         },
     };
     tokio::select! {
         biased;
-        () = lost(services, provider.id(), me) => unknown("the lease ended first".to_owned()),
+        () = lost(services, provider.id(), me) => unknown("the lease ended during the send".to_owned()),
         sent = async {
             let said = (delivery, loaded.as_ref().unwrap_or(content));
             match program {
@@ -153,7 +155,7 @@ async fn under_lease(
             }
         } => sent,
         () = services.clock.sleep_until(services.clock.now() + timeout) => {
-            unknown(format!("the provider did not end it within {timeout:?}"))
+            unknown(format!("the send timed out after {timeout:?}"))
         }
     }
 }

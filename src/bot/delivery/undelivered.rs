@@ -42,12 +42,16 @@ impl BotHandle {
         undelivered_rows::all(&*self.services.store).await
     }
 
-    /// Replies that their platforms did not take within the last 30 days, the oldest first.
+    /// Lists the replies from the last 30 days that could not be delivered, oldest first.
     pub async fn undelivered(&self) -> Result<Vec<Undelivered>, StoreError> {
         Ok(self.kept().await?.into_iter().map(|(_, kept)| kept).collect())
     }
 
-    /// Sends one of them again, behind what its chat was told meanwhile; `false` where there is none of that id.
+    /// Queues an [undelivered](Self::undelivered) reply again, after the chat's other pending
+    /// replies.
+    ///
+    /// Returns `false` if no undelivered reply has this ID.
+    #[doc(alias("resend", "retry"))]
     pub async fn redeliver(&self, id: &str) -> Result<bool, PostError> {
         let kept = self.kept().await.map_err(unread)?;
         let Some((row, kept)) = kept.into_iter().find(|(_, kept)| kept.id == id) else {
@@ -61,7 +65,8 @@ impl BotHandle {
         Ok(true)
     }
 
-    /// Forgets one of them; `false` where there is none of that id.
+    /// Deletes an [undelivered](Self::undelivered) reply. Returns `false` if no undelivered reply
+    /// has this ID.
     pub async fn drop_undelivered(&self, id: &str) -> Result<bool, PostError> {
         let kept = self.kept().await.map_err(unread)?;
         let Some((row, _)) = kept.into_iter().find(|(_, kept)| kept.id == id) else {

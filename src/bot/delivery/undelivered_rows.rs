@@ -12,19 +12,20 @@ const ROWS: &str = "botmesh.undelivered/";
 /// Rows read at once.
 const PAGE: usize = 256;
 
-/// A reply that its platform did not take.
+/// A reply that could not be delivered. See
+/// [`BotHandle::undelivered`](crate::bot::BotHandle::undelivered).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Undelivered {
-    /// Its id.
+    /// The reply's ID.
     pub id: String,
-    /// Whom it was for.
+    /// The destination chat.
     pub chat: ChatKey,
-    /// What it says.
+    /// The reply's content.
     pub content: Content,
-    /// What the platform said.
+    /// The error from the last attempt.
     pub why: String,
-    /// When it was given up, in ms since the Unix epoch.
+    /// The time at which the reply was abandoned, in milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
 

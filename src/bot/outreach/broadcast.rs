@@ -34,8 +34,8 @@ const NOTE_EVERY: u64 = 50;
 /// Broadcasts looked at.
 const PAGE: usize = 256;
 
-/// A broadcast, before it is awaited; see [`BotHandle::broadcast`].
-#[must_use = "a broadcast begins when it is awaited"]
+/// A broadcast that starts when you await it. See [`BotHandle::broadcast`].
+#[must_use = "a broadcast does not start until it is awaited"]
 pub struct Broadcast {
     pub(crate) handle: BotHandle,
     pub(crate) key: String,
@@ -44,13 +44,13 @@ pub struct Broadcast {
     pub(crate) per_second: u32,
 }
 
-/// How far a broadcast is.
+/// The progress of a broadcast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
-    /// Chats that it was posted to, give or take the last fifty.
+    /// The number of chats posted to so far. It can lag by up to 50.
     pub posted: u64,
-    /// All of them.
+    /// The total number of chats in the broadcast.
     pub total: u64,
 }
 
@@ -97,7 +97,8 @@ impl Broadcast {
         Self { handle, key: key.to_owned(), chats, content, per_second: PER_SECOND }
     }
 
-    /// To how many chats a second it is posted (default 20).
+    /// Sets the number of chats to post to per second. Defaults to 20.
+    #[doc(alias = "rate_limit")]
     pub fn per_second(mut self, chats: u32) -> Self {
         self.per_second = chats.max(1);
         self
@@ -186,7 +187,7 @@ fn go_on(handle: BotHandle, casting: Arc<Mutex<HashSet<String>>>, key: String) {
             biased;
             () = closing => {}
             done = cast(&handle, &key) => if let Err(error) = done {
-                tracing::warn!(key, %error, "a broadcast pauses");
+                tracing::warn!(key, %error, "broadcast paused after an error; it will resume");
             },
         }
         casting.lock().remove(&key);
@@ -239,7 +240,7 @@ async fn cast(handle: &BotHandle, key: &str) -> Result<(), PostError> {
 }
 
 fn leave_out(chat: &ChatKey, key: &str, error: &PostError) {
-    tracing::error!(chat = %hidden(&chat.to_string()), key, %error, "a broadcast leaves a chat out");
+    tracing::error!(chat = %hidden(&chat.to_string()), key, %error, "broadcast skipped a chat");
 }
 
 /// Notes how far it is, in the name of the one that leads it.

@@ -48,7 +48,7 @@ pub(crate) async fn watch(services: Arc<Services>) {
             looked = look => match looked {
                 Ok((rung, next)) => (Some(rung), next.unwrap_or(LOOK_AGAIN).min(LOOK_AGAIN)),
                 Err(error) => {
-                    tracing::debug!(%error, "what is due is not said yet");
+                    tracing::debug!(%error, "failed to process reminders and broadcasts; retrying");
                     (None, FAILED_WAIT)
                 }
             },

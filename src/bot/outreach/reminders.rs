@@ -83,7 +83,7 @@ pub(crate) async fn set(
             done => return Ok(done.map(|_| known.is_some())?),
         }
     }
-    let why = "others keep changing this reminder".to_owned();
+    let why = "too many concurrent changes to this reminder; retry later".to_owned();
     Err(CommitError::Unavailable { why }.into())
 }
 
@@ -162,14 +162,14 @@ async fn say(
             chat.to_string()
         }
         Some((chat, Err(error))) => {
-            tracing::error!(chat = %hidden(&chat.to_string()), key, %error, "a reminder is dropped");
+            tracing::error!(chat = %hidden(&chat.to_string()), key, %error, "dropping a reminder that cannot be posted");
             chat.to_string()
         }
         None => String::new(),
     };
     let done = match store.commit(Authority::Nobody, ops).await {
         Err(error @ CommitError::TooLarge { .. }) => {
-            tracing::error!(chat = %hidden(&chat), key, %error, "a reminder is dropped");
+            tracing::error!(chat = %hidden(&chat), key, %error, "dropping a reminder that cannot be posted");
             store.commit(Authority::Nobody, forget).await
         }
         done => done,

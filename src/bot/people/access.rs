@@ -14,8 +14,10 @@ use crate::types::ChatKey;
 /// People whose messages are counted; past it those are forgotten whose time is over.
 const COUNTED_MAX: usize = 100_000;
 
-/// Who may talk to a bot, and how much: see [`BotBuilder::access`](crate::bot::builder::BotBuilder::access).
-/// A person is the participant of a group, or whom a chat is with.
+/// Access control and rate limits for a bot's users. Pass it to
+/// [`BotBuilder::access`](crate::bot::builder::BotBuilder::access).
+///
+/// In a group chat, the rules apply to each participant separately.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     only: Option<HashSet<String>>,
@@ -25,19 +27,24 @@ pub struct Access {
 }
 
 impl Access {
-    /// Everybody, but for those that [`BotHandle::block`](crate::bot::handle::BotHandle::block) names.
+    /// Allows all users except those blocked with
+    /// [`BotHandle::block`](crate::bot::handle::BotHandle::block).
     pub fn everybody() -> Self {
         Self::default()
     }
 
-    /// These people, and those that [`BotHandle::allow`](crate::bot::handle::BotHandle::allow) names.
+    /// Allows only the given users and those added with
+    /// [`BotHandle::allow`](crate::bot::handle::BotHandle::allow).
+    #[doc(alias = "allowlist")]
     pub fn only(people: impl IntoIterator<Item = ChatKey>) -> Self {
         let people = people.into_iter().map(|person| user_key(&person)).collect();
         Self { only: Some(people), ..Self::default() }
     }
 
-    /// So many messages of one person within this time, as each replica counts them. What is more is not
-    /// handled.
+    /// Limits each user to `messages` messages per `period`. Messages over the limit are dropped.
+    ///
+    /// Each replica counts messages separately.
+    #[doc(alias("limit", "throttle"))]
     #[must_use]
     pub fn rate_limit(mut self, messages: u32, period: Duration) -> Self {
         self.limit = Some((messages, period));
@@ -50,7 +57,8 @@ impl Access {
         self.rate_limit(messages, period)
     }
 
-    /// What people are told who may not talk to the bot; nothing by default.
+    /// Sets the reply to users who are not allowed to use the bot. By default, nothing is sent.
+    #[doc(alias = "say_on_refusal")]
     #[must_use]
     pub fn denied_message(mut self, content: impl Into<Content>) -> Self {
         self.on_refusal = Some(content.into());
@@ -63,7 +71,9 @@ impl Access {
         self.denied_message(content)
     }
 
-    /// What people are told, once each time, who write more than the limit; nothing by default.
+    /// Sets the reply to users who exceed the rate limit. It is sent once per period. By default,
+    /// nothing is sent.
+    #[doc(alias = "say_on_limit")]
     #[must_use]
     pub fn rate_limit_message(mut self, content: impl Into<Content>) -> Self {
         self.on_limit = Some(content.into());

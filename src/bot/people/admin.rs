@@ -10,31 +10,34 @@ use crate::bot::handle::BotHandle;
 use crate::store::{Authority, CommitError, Consistency, Expect, Feature, Op, RowKey, StoreError};
 use crate::types::ChatKey;
 
-/// Why nothing was done about somebody.
+/// An error from managing users, human handoff or personal data.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum PeopleError {
-    /// The bot does not look at what this would write.
-    #[error("this bot does not ask for that; add {add} to its builder")]
+    /// The feature is not enabled for this bot.
+    #[error("this feature is not enabled; add {add} to the bot's builder")]
     Off {
-        /// What switches it on.
+        /// The builder call that enables the feature.
         add: &'static str,
     },
-    /// The chat is none.
-    #[error("{chat}: {why}")]
+    /// The chat key is invalid.
+    #[error("invalid chat {chat}: {why}")]
     Chat {
-        /// What was given.
+        /// The chat key that was passed.
         chat: String,
-        /// What is wrong.
+        /// The validation error.
         why: String,
     },
-    /// Some replicas run a version that would take it for a message of the user's.
-    #[error("this can be asked for once every node runs this version; upgrade the others")]
+    /// Some nodes run a version that does not support the operation.
+    #[error("this operation is unavailable until all nodes are upgraded; finish the upgrade")]
     OldReplicas,
-    /// Only a journaling bot can do it in the chat's order.
-    #[error("this needs durability; give the bot a store and a coordinator that journal")]
+    /// The operation requires durability.
+    #[error(
+        "this operation requires durability; use a store and a coordinator that support \
+         Durability::On"
+    )]
     NotDurable,
-    /// The group did not take it.
+    /// The write to the store failed, or its outcome is unknown.
     #[error(transparent)]
     Commit(#[from] CommitError),
     /// The store could not be read.
@@ -60,19 +63,25 @@ impl BotHandle {
         self.set(access::row(person), Some(listed.as_bytes())).await
     }
 
-    /// Lets somebody talk to the bot, whatever its [`Access`](super::access::Access) says.
+    /// Allows a user to use the bot, overriding its [`Access`](super::access::Access) list and any
+    /// earlier block.
+    #[doc(alias = "unblock")]
     pub async fn allow(&self, person: &ChatKey) -> Result<(), PeopleError> {
         self.list(person, Listed::Allowed).await
     }
 
-    /// From now on nothing that this person says is handled, in whichever chat.
+    /// Blocks a user. The bot ignores their messages in every chat.
+    #[doc(alias = "ban")]
     pub async fn block(&self, person: &ChatKey) -> Result<(), PeopleError> {
         self.list(person, Listed::Blocked).await
     }
 
-    /// A person takes a chat over: what is said there goes to the handler of
-    /// [`Route::WithPerson`](crate::bot::route::Route::WithPerson), and a conversation waits as it is. What is
-    /// [posted](BotHandle::post) there is said as ever.
+    /// Hands a chat off to a human.
+    ///
+    /// Until you call [`hand_back`](Self::hand_back), incoming messages go to the
+    /// [`Route::WithPerson`](crate::bot::route::Route::WithPerson) handler and any conversation is
+    /// paused. Messages [posted](BotHandle::post) to the chat are still delivered.
+    #[doc(alias("handoff", "escalate"))]
     pub async fn hand_to_person(&self, chat: &ChatKey) -> Result<(), PeopleError> {
         if !self.services.people.person {
             return Err(PeopleError::Off { add: ".on(Route::WithPerson, ..)" });
@@ -80,28 +89,34 @@ impl BotHandle {
         self.set(taken_over(chat), Some(b"1")).await
     }
 
-    /// The bot talks in that chat again, where it stopped.
+    /// Returns a chat from a human to the bot. A paused conversation continues where it stopped.
     pub async fn hand_back(&self, chat: &ChatKey) -> Result<(), PeopleError> {
         self.set(taken_over(chat), None).await
     }
 
-    /// The last messages of a chat, the newest last; none where the bot does not
-    /// [remember](crate::bot::builder::BotBuilder::remember) them.
+    /// Returns a chat's recent messages, oldest first. The list is empty unless
+    /// [`keep_history`](crate::bot::builder::BotBuilder::keep_history) is set.
     pub async fn history(&self, chat: &ChatKey) -> Result<Vec<PastMessage>, PeopleError> {
         let row = history::row(chat);
         let found = self.services.store.read(&row, Consistency::Linearizable).await?;
         Ok(found.map(|row| history::read(&row.value)).unwrap_or_default())
     }
 
-    /// All that the bot keeps of a chat, as JSON: the user's state, the conversation, reminders, replies that
-    /// are listed. What its handlers wrote elsewhere it does not know.
+    /// Exports the data that the bot stores about a chat as JSON, including user state, the
+    /// conversation, reminders and stored replies.
+    ///
+    /// Data that your handlers wrote elsewhere is not included.
+    #[doc(alias = "gdpr")]
     pub async fn export(&self, chat: &ChatKey) -> Result<Value, PeopleError> {
         Ok(personal_data::export(&*self.services.store, chat).await?)
     }
 
-    /// Deletes all that [`BotHandle::export`] shows, when the chat's turn comes: after what was said there before
-    /// was handled. Its conversation ends without a word. A block stays. The log holds copies until its
-    /// next snapshots, and files that were said are kept for their 30 days.
+    /// Deletes the data that [`BotHandle::export`] returns, after the chat's queued messages have
+    /// been handled.
+    ///
+    /// Any conversation ends without a message, and a blocked user stays blocked. Copies remain in
+    /// the Raft log until later snapshots replace it, and sent files remain for up to 30 days.
+    #[doc(alias("gdpr", "erase"))]
     pub async fn forget(&self, chat: &ChatKey) -> Result<(), PeopleError> {
         let store = &self.services.store;
         if !self.services.durable {

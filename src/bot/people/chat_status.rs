@@ -12,44 +12,45 @@ use crate::types::{ChatKey, TicketId};
 /// Entries of the outbox read at once.
 const PAGE: usize = 256;
 
-/// See the module.
+/// The status of a chat, without any message content. See [`BotHandle::chat_status`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ChatStatus {
-    /// Its key.
+    /// The chat key.
     pub chat: String,
-    /// The conversation that waits there.
+    /// The conversation in progress, if any.
     #[serde(default)]
     pub conversation: Option<ConversationStatus>,
-    /// Whether a person talks there in the bot's place.
+    /// Whether the chat is handed off to a human.
     #[serde(default)]
     pub with_person: bool,
-    /// Ids of replies that are still to be sent, in order.
+    /// The IDs of the replies waiting to be sent, in order.
     #[serde(default)]
     pub unsent: Vec<String>,
-    /// Tickets of messages that were given up.
+    /// The tickets of the chat's dead letters.
     #[serde(default)]
     pub dead_letters: Vec<TicketId>,
-    /// Ids of replies that their platform did not take.
+    /// The IDs of the replies that could not be delivered.
     #[serde(default)]
     pub undelivered: Vec<String>,
 }
 
-/// Where a conversation waits.
+/// The position of a conversation in its flow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ConversationStatus {
-    /// Its flow.
+    /// The flow's name.
     pub flow: String,
-    /// The step it is in.
+    /// The current step's name.
     pub step: String,
-    /// Which question of that step waits for an answer, from 0.
+    /// The zero-based index, within the step, of the question that is waiting for an answer.
     #[serde(default)]
     pub question: Option<u32>,
 }
 
 impl BotHandle {
-    /// How a chat stands: for operators. What was said there is not in it; [`BotHandle::export`] has that.
+    /// Returns a chat's status for troubleshooting. It contains no message content; use
+    /// [`BotHandle::export`] for that.
     pub async fn chat_status(&self, chat: &ChatKey) -> Result<ChatStatus, StoreError> {
         let store = &self.services.store;
         let found = store.read(&row(chat), Consistency::Linearizable).await?;

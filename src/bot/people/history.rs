@@ -18,25 +18,25 @@ const ROOM: usize = 64;
 /// Longer texts are cut.
 const CHARACTERS_MAX: usize = 4_000;
 
-/// Who said something.
+/// The sender of a [`PastMessage`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Speaker {
-    /// The user.
+    /// The user sent the message.
     User,
-    /// The bot, or a person in its name.
+    /// The bot sent the message, possibly on behalf of a human operator.
     Bot,
 }
 
-/// A message of a chat that was said before.
+/// A message in a chat's history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PastMessage {
-    /// Who said it.
+    /// The message's sender.
     pub from: Speaker,
-    /// Its text; of a picture without one `[photo]`, and so on.
+    /// The message's text, or a placeholder such as `[photo]` if it has none.
     pub text: String,
-    /// When, in ms since the Unix epoch.
+    /// The time of the message, in milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
 

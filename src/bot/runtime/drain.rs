@@ -16,19 +16,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::clock::BootInstant;
 use crate::watch;
 
-/// What a drained replica still does.
+/// The work that remains on a draining replica. See [`Bot::drain`](crate::Bot::drain).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Draining {
-    /// Whether it takes messages, because load balancers may not have noticed yet.
+    /// Whether the replica still accepts messages because the notice period has not ended.
     pub takes_messages: bool,
-    /// Messages and jobs at work.
+    /// The number of messages and jobs in progress.
     pub at_work: usize,
-    /// Transports that it has not handed on yet.
+    /// The IDs of the providers that this replica still leads.
     pub transports: Vec<String>,
 }
 
 impl Draining {
-    /// Whether nothing is left to wait for.
+    /// Returns `true` if no work remains and the replica can stop.
     pub fn is_done(&self) -> bool {
         !self.takes_messages && self.at_work == 0 && self.transports.is_empty()
     }

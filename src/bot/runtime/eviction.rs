@@ -49,7 +49,9 @@ async fn review(runtime: &Runtime, Review { mut held, is_at_rest }: Review) {
     let how = if runtime.fenced_store { Consistency::Local } else { Consistency::Linearizable };
     let stored = match runtime.store.read(&checkpoint::row(held.chat()), how).await {
         Ok(row) => row.map(|row| row.revision),
-        Err(error) => return tracing::debug!(%error, "a conversation waits for its next review"),
+        Err(error) => {
+            return tracing::debug!(%error, "failed to check an idle conversation for eviction");
+        }
     };
     let Some(live) = held.take() else { return };
     let is_current = live.is_current(stored, was_last_here, runtime.fenced_store);

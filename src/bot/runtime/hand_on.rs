@@ -19,7 +19,7 @@ impl Services {
             begins
         });
         if begins {
-            tracing::info!("drained: others take over what this replica does");
+            tracing::info!("draining: transferring work to other replicas");
             self.coordinator.keep_turns(None);
         }
     }
@@ -27,7 +27,7 @@ impl Services {
     /// Works as ever again.
     pub(crate) fn end_drain(&self) {
         if self.drain.refuses.send_replace(None).is_some() && self.phase() == Phase::Open {
-            tracing::info!("no longer drained");
+            tracing::info!("drain canceled");
             self.coordinator.keep_turns(self.sticky.filter(|_| !self.durable));
         }
     }

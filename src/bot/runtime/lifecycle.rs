@@ -142,7 +142,10 @@ impl Lifecycle {
             runtime.phase.send_replace(Phase::Cutting);
             blocks = tokio::time::timeout(CUT_WAIT, runtime.tasks.wait()).await.is_err();
             if blocks {
-                tracing::error!("a handler, step or send blocks its thread; its turn is given up");
+                tracing::error!(
+                    "a handler, step or send is blocking its thread during shutdown; abandoning \
+                     its turn"
+                );
             }
         }
         runtime.phase.send_replace(Phase::Cutting);
@@ -180,7 +183,7 @@ async fn tend_files(runtime: Arc<Runtime>) {
         match runtime.store.tend_files().await {
             Ok(()) => {}
             Err(StoreError::Unsupported { .. }) => return,
-            Err(error) => tracing::debug!(%error, "files are not looked after yet"),
+            Err(error) => tracing::debug!(%error, "file cleanup failed; retrying later"),
         }
     }
 }
@@ -201,7 +204,7 @@ async fn listening(runtime: Arc<Runtime>, mut events: broadcast::Receiver<Coordi
         match event {
             Ok(event) => on_coordinator_event(&runtime, event),
             Err(broadcast::error::RecvError::Lagged(missed)) => {
-                tracing::error!(%missed, "events of the coordinator were missed");
+                tracing::error!(%missed, "missed coordinator events");
                 Sender::adopt(&runtime.services);
             }
             Err(broadcast::error::RecvError::Closed) => return,
@@ -211,7 +214,7 @@ async fn listening(runtime: Arc<Runtime>, mut events: broadcast::Receiver<Coordi
 
 fn on_coordinator_event(runtime: &Arc<Runtime>, event: CoordinatorEvent) {
     match event {
-        CoordinatorEvent::Opened { incarnation } => tracing::info!(%incarnation, "session open"),
+        CoordinatorEvent::Opened { incarnation } => tracing::info!(%incarnation, "session opened"),
         CoordinatorEvent::Lost { incarnation, reason } => {
             tracing::warn!(%incarnation, ?reason, "session lost");
             runtime.sender.session_lost();
@@ -223,7 +226,7 @@ fn on_coordinator_event(runtime: &Arc<Runtime>, event: CoordinatorEvent) {
             runtime.events.emit(Event::ReplicaIdShared { other });
         }
         CoordinatorEvent::OutboxAdopted { chat } => {
-            tracing::debug!(%chat, "an outbox is this replica's now");
+            tracing::debug!(%chat, "took over an outbox");
             if !Sender::adopt(&runtime.services) {
                 runtime.sender.doubt(chat);
             }
@@ -255,7 +258,7 @@ pub(crate) fn tell_of_failure(runtime: &Arc<Runtime>, chat: &str, ticket: Ticket
         for attempt in 0..TELL_TRIES_MAX {
             match handle.post_as(id.clone(), &chat, content.clone()).await {
                 Ok(()) => return,
-                Err(error) => tracing::debug!(%chat, %error, "a failure is not told yet"),
+                Err(error) => tracing::debug!(%chat, %error, "failed to post the failure message"),
             }
             let clock = &handle.services.clock;
             clock.sleep_until(clock.now() + back_off(attempt)).await;

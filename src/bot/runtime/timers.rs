@@ -124,7 +124,9 @@ async fn fire(runtime: Arc<Runtime>, timer: Timer) {
                 .await;
             }
             // Without a session nothing acts; where it is lost, so is this memory.
-            Err(error) => tracing::debug!(chat = %timer.chat, %error, "a timer waits for its turn"),
+            Err(error) => {
+                tracing::debug!(chat = %timer.chat, %error, "timer failed to acquire its turn; retrying")
+            }
         }
         let again = runtime.clock.now() + back_off(attempt);
         tokio::select! {

@@ -48,7 +48,7 @@ async fn name_channel_owner(runtime: &Runtime, provider: &str, elected: bool) {
             // A store of the user's own that knows no owners of channels leaves messages where they came in.
             Ok(_) | Err(CommitError::Unsupported { .. }) => return,
             Err(error) => {
-                tracing::warn!(%provider, %error, "who has its messages is not stored yet")
+                tracing::warn!(%provider, %error, "failed to record the channel's owner; retrying")
             }
         }
         if !waited(runtime, RESTART_WAIT).await {
@@ -61,12 +61,14 @@ async fn name_channel_owner(runtime: &Runtime, provider: &str, elected: bool) {
 async fn run_once(runtime: &Runtime, provider: &Arc<dyn Provider>, link: &Link) -> Closed {
     let (closed, why) = match provider.run(link.clone()).await {
         Ok(Closed::Asked) => return Closed::Asked,
-        Ok(Closed::Replaced) => (Closed::Replaced, "another session took its place".to_owned()),
+        Ok(Closed::Replaced) => (Closed::Replaced, "another session replaced this one".to_owned()),
         Ok(Closed::Unlinked) => {
-            (Closed::Unlinked, "its account is no longer known there; link it again".to_owned())
+            (Closed::Unlinked, "the account was unlinked; link it again".to_owned())
         }
-        Ok(Closed::Refused(why)) => (Closed::Refused(why), format!("it is refused there: {why}")),
-        Ok(closed) => (closed, "the other side closed it".to_owned()),
+        Ok(Closed::Refused(why)) => {
+            (Closed::Refused(why), format!("the platform rejected the connection: {why}"))
+        }
+        Ok(closed) => (closed, "the platform closed the connection".to_owned()),
         Err(error) => (Closed::ByPeer, error.why),
     };
     if runtime.phase() == Phase::Open {

@@ -114,10 +114,10 @@ pub(crate) fn handle(runtime: Arc<Runtime>, journaled: JournaledTurn, known: Int
         return runtime.events.error(Some(chat), error);
     }
     match times {
-        1 => tracing::debug!(%chat, %id, "its process ended while it was handled; trying it again"),
+        1 => tracing::debug!(%chat, %id, "retrying a message interrupted by a process exit"),
         _ => tracing::warn!(
             chat = %hidden(&chat), %id, times, left = known.left, pause = ?pause(times),
-            "processes ended while they handled this message; trying it again, apart from others"
+            "several processes exited while handling this message; retrying it in isolation"
         ),
     }
     // Not one of the bot's tasks: a stop does not wait for what has not begun.

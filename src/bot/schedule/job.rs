@@ -20,19 +20,38 @@ const MISSED_MAX: u32 = 10_000;
 /// Times an occurrence is run, where the job does not say.
 const ATTEMPTS: u32 = 5;
 
-/// What becomes of occurrences that nobody ran in time.
+/// The policy for occurrences that did not run on time, for example during downtime.
+///
+/// An occurrence is missed once the next one is also due. An occurrence that has started is retried
+/// and never counts as missed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Missed {
-    /// They are passed over (default).
+    /// Skips missed occurrences. This is the default.
     #[default]
     Skip,
-    /// One run makes up for all of them.
+    /// Runs the job once for all missed occurrences.
     Once,
-    /// Each is run, one after the other, but only the latest so many.
+    /// Runs the most recent missed occurrences in order, up to this number (1 to 10,000).
     All(u32),
 }
 
-/// When a job runs, and how. See the [module](self).
+/// The schedule and options of a job. Pass it to [`BotBuilder::job`](crate::BotBuilder::job).
+///
+/// A job without an [ID](Job::id) runs on every replica. A job with an ID is durable: the cluster
+/// stores its schedule, and one replica runs each occurrence. If that replica fails, another one
+/// retries the occurrence.
+///
+/// ```
+/// use botmesh::bot::{Bot, Job, Missed};
+/// use botmesh::types::ChatKey;
+///
+/// let team = ChatKey::new("webchat", "team");
+/// let bot = Bot::builder().job(
+///     Job::cron("0 9 * * MON-FRI").zone("Asia/Tokyo").id("standup").missed(Missed::Once),
+///     async move |tick| Ok(tick.post(&team, "What are you working on today?").await?),
+/// );
+/// ```
+#[doc(alias("Task", "Timer"))]
 #[derive(Clone, Debug)]
 pub struct Job {
     id: Option<String>,
@@ -50,13 +69,18 @@ enum When {
 }
 
 impl Job {
-    /// A job at multiples of a period since the Unix epoch: `30s`, `5m`, `1h 30m`.
+    /// Creates a job that runs at a fixed period, such as `30s`, `5m` or `1h 30m`. The minimum is
+    /// 100 ms.
+    ///
+    /// Periods count from the Unix epoch, so `5m` runs at :00, :05, :10 and so on.
     pub fn every(period: impl Into<String>) -> Self {
         Self::at(When::Every(period.into()))
     }
 
-    /// A job at the times of a cron expression: `0 9 * * MON-FRI`, in UTC unless [`Job::zone`] says
-    /// otherwise.
+    /// Creates a job that runs on a cron schedule, such as `0 9 * * MON-FRI`. Times are in UTC
+    /// unless you set [`Job::zone`].
+    ///
+    /// The expression has five fields, six with leading seconds, or seven with a trailing year.
     pub fn cron(expression: impl Into<String>) -> Self {
         Self::at(When::Cron(expression.into()))
     }
@@ -66,38 +90,47 @@ impl Job {
         Self { id: None, when, zone: None, missed, attempts, within: None }
     }
 
-    /// Makes it durable under this id: each occurrence runs on one replica.
+    /// Makes the job durable under this ID, so that each occurrence runs on one replica.
     #[must_use]
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.id = Some(id.into());
         self
     }
 
-    /// The zone of a cron expression, by its IANA name: `Europe/Berlin`.
+    /// Sets the time zone of a cron schedule to an IANA name, such as `Europe/Berlin`.
+    ///
+    /// If daylight saving time skips a fixed time, the job runs right after the gap. If it repeats
+    /// a fixed time, the job runs only the first time. Schedules with `*` or a step in the seconds,
+    /// minutes or hours follow the wall clock.
+    #[doc(alias = "timezone")]
     #[must_use]
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
         self.zone = Some(zone.into());
         self
     }
 
-    /// What becomes of missed occurrences of a durable job (default [`Missed::Skip`]). Those of one
-    /// without an id are passed over.
+    /// Sets the policy for missed occurrences of a durable job. Defaults to [`Missed::Skip`]. Jobs
+    /// without an ID always skip them.
     #[must_use]
     pub fn missed(mut self, missed: Missed) -> Self {
         self.missed = missed;
         self
     }
 
-    /// How often an occurrence of a durable job is run, by one replica after the other, before it is
-    /// given up with the event [`JobGivenUp`](crate::bot::events::Event::JobGivenUp) (default 5).
+    /// Sets the maximum number of attempts for each occurrence of a durable job. Defaults to 5.
+    ///
+    /// After the last attempt fails, the bot emits
+    /// [`JobGivenUp`](crate::bot::events::Event::JobGivenUp).
+    #[doc(alias = "retry")]
     #[must_use]
     pub fn attempts(mut self, attempts: u32) -> Self {
         self.attempts = attempts;
         self
     }
 
-    /// The longest a run may take; one that takes longer is cut and counts as failed. Without it a
-    /// run may take as long as its replica lives.
+    /// Sets the maximum duration of one run. A run that exceeds it is canceled and counts as
+    /// failed. By default, there is no limit.
+    #[doc(alias = "within")]
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.within = Some(timeout);
@@ -123,21 +156,22 @@ impl Job {
             faults.push(Fault::JobId { id: id.clone(), why });
         }
         if self.attempts == 0 {
-            let allowed = "a job is run once at least";
+            let allowed = "a job needs at least 1 attempt";
             faults.push(Fault::Option { option: "attempts", given: "0".into(), allowed });
         }
         if let Missed::All(most) = self.missed
             && !(1..=MISSED_MAX).contains(&most)
         {
             let given = format!("All({most})");
-            let allowed = "make up for 1 to 10000 missed occurrences";
+            let allowed = "use a number from 1 to 10000";
             faults.push(Fault::Option { option: "missed", given, allowed });
         }
         match &self.when {
             When::Every(period) => match parsed_period(period) {
                 Ok(period_ms) if self.zone.is_none() => Some(Schedule::Every { period_ms }),
                 Ok(_) => {
-                    let why = "a period has no zone; take .zone(..) away".to_owned();
+                    let why =
+                        "a time zone applies only to cron schedules; remove .zone(..)".to_owned();
                     faults.push(Fault::JobWhen { job, why });
                     None
                 }
@@ -222,15 +256,15 @@ impl Definition {
 
 fn checked_id(id: &str) -> Result<(), String> {
     if id.is_empty() {
-        return Err("it is empty".to_owned());
+        return Err("the ID is empty".to_owned());
     }
-    check_key("a job's id", id).map_err(|error| error.to_string())
+    check_key("job ID", id).map_err(|error| error.to_string())
 }
 
 fn parsed_period(period: &str) -> Result<u64, String> {
     let parsed = humantime::parse_duration(period).map_err(|error| error.to_string())?;
     if parsed < PERIOD_MIN {
-        return Err(format!("the shortest period is {PERIOD_MIN:?}"));
+        return Err(format!("the period must be at least {PERIOD_MIN:?}"));
     }
     u64::try_from(parsed.as_millis()).map_err(|_| "the period is too long".to_owned())
 }

@@ -111,12 +111,12 @@ async fn run(
         driven = std::future::poll_fn(|cx| poll(&mut running, &|| false, cx)) => match driven {
             Driven::Done(Ok(())) => Outcome::Done,
             Driven::Done(Err(error)) => failed(error),
-            Driven::Panicked(what) => failed(format!("it panicked: {what}").into()),
+            Driven::Panicked(what) => failed(format!("the job panicked: {what}").into()),
             // A job waits for no answer and has no turn to lose.
             Driven::Waits | Driven::Aborted(_) => Outcome::Done,
         },
         () = runtime.clock.sleep_until(until.unwrap_or_else(BootInstant::never)) => {
-            failed("it took longer than it may; see Job::within".into())
+            failed("the run exceeded the limit set with Job::timeout".into())
         }
     };
     // Before the tick it was lent.
@@ -148,10 +148,12 @@ pub(crate) async fn durable(runtime: Arc<Runtime>, scheduled: Arc<Scheduled>) {
             Err(error) => {
                 // Once is an election, or another replica that was faster.
                 match failures {
-                    0..3 => tracing::debug!(job = %worker.scheduled.job, %error, "asking again"),
+                    0..3 => {
+                        tracing::debug!(job = %worker.scheduled.job, %error, "job scheduling failed; retrying")
+                    }
                     _ => {
                         let job = &worker.scheduled.job;
-                        tracing::warn!(%job, %error, "the job's task is out of reach");
+                        tracing::warn!(%job, %error, "job scheduling keeps failing; retrying");
                     }
                 }
                 let until = worker.runtime.clock.now() + back_off(failures);
@@ -224,7 +226,7 @@ impl Worker {
                         return Ok(Some(Claimed { due_ms, by: me, fence, attempt }));
                     }
                     if store.task(&self.id).await.map_err(unread)?.as_ref() == Some(free) {
-                        let why = "its claim was refused".to_owned();
+                        let why = "the claim on the job was rejected".to_owned();
                         return Err(CommitError::Unavailable { why });
                     }
                 }
@@ -297,7 +299,7 @@ impl Worker {
         let plan = scheduled.schedule.plan(due_ms, now_ms, scheduled.job.missed, attempt);
         let next = match plan {
             OccurrenceAction::Pass { next } => {
-                tracing::info!(job = %scheduled.job, due_ms, "missed, and passed over");
+                tracing::info!(job = %scheduled.job, due_ms, "skipping a missed job occurrence");
                 return self.finish(due_ms, by, next).await;
             }
             OccurrenceAction::Run { next } => next,
@@ -387,7 +389,7 @@ impl Worker {
             if self.runtime.scheduler.incarnation() != Some(by) {
                 break;
             }
-            tracing::warn!(job = %self.scheduled.job, %error, "the end of a run is not recorded yet");
+            tracing::warn!(job = %self.scheduled.job, %error, "failed to record the end of a job run; retrying");
             let until = self.runtime.clock.now() + back_off(attempt);
             tokio::select! {
                 biased;

@@ -121,9 +121,9 @@ fn g4_what_is_missed_is_skipped_run_once_or_made_up_for() {
 #[test]
 fn g4_a_job_that_cannot_be_is_named_with_what_is_wrong() {
     let never = faults(&Job::cron("0 0 30 2 *").id("a"));
-    assert!(never.contains("0 0 30 2 *") && never.contains("never comes"), "{never}");
+    assert!(never.contains("0 0 30 2 *") && never.contains("would never run"), "{never}");
     let past = faults(&Job::cron("0 0 0 1 1 * 2020"));
-    assert!(past.contains("never comes"), "{past}");
+    assert!(past.contains("would never run"), "{past}");
     let zone = faults(&Job::cron("0 9 * * *").zone("Mars/Olympus"));
     assert!(zone.contains("Mars/Olympus") && zone.contains("IANA"), "{zone}");
     let both = faults(&Job::cron("61 * * * *").zone("Nowhere"));
@@ -132,9 +132,9 @@ fn g4_a_job_that_cannot_be_is_named_with_what_is_wrong() {
         let said = faults(&Job::every(period));
         assert!(said.contains(&format!("{period:?}")), "{said}");
     }
-    assert!(faults(&Job::every("5m").zone("Asia/Tokyo")).contains("no zone"));
+    assert!(faults(&Job::every("5m").zone("Asia/Tokyo")).contains("only to cron schedules"));
     assert!(faults(&Job::every("5m").id("")).contains("empty"));
-    assert!(faults(&Job::every("5m").id("x".repeat(600))).contains("job id"));
+    assert!(faults(&Job::every("5m").id("x".repeat(600))).contains("invalid job ID"));
     assert!(faults(&Job::every("5m").attempts(0)).contains("attempts"));
     assert!(faults(&Job::every("5m").missed(Missed::All(0))).contains("All(0)"));
 }

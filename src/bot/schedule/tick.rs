@@ -11,8 +11,10 @@ use crate::content::Content;
 use crate::coordinator::error::LostReason;
 use crate::types::{ChatKey, Fence, Incarnation};
 
-/// One occurrence of a job, lent to its handler. Neither owned nor `Clone`: what was cut says
-/// nothing more.
+/// The context of one run of a job.
+///
+/// A `Tick` is only borrowed and cannot be cloned, so a canceled run cannot use it to post more
+/// messages.
 pub struct Tick {
     pub(crate) handle: BotHandle,
     pub(crate) id: Option<String>,
@@ -33,33 +35,38 @@ impl fmt::Debug for Tick {
 }
 
 impl Tick {
-    /// The job's id, where it has one.
+    /// Returns the job's ID, if it has one.
     pub fn id(&self) -> Option<&str> {
         self.id.as_deref()
     }
 
-    /// The instant it was due.
+    /// Returns the time for which this occurrence was scheduled.
     pub fn due(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH + Duration::from_millis(self.due_ms)
     }
 
-    /// The same, in ms since the Unix epoch: with the id it names this occurrence, also when it runs
-    /// again.
+    /// Returns the scheduled time in milliseconds since the Unix epoch.
+    ///
+    /// It stays the same across retries, so you can combine it with the job's ID to form an
+    /// idempotency key.
     pub fn due_ms(&self) -> u64 {
         self.due_ms
     }
 
-    /// Which attempt at this occurrence it is, from 1.
+    /// Returns the attempt number of this occurrence, starting at 1.
     pub fn attempt(&self) -> u32 {
         self.attempt
     }
 
-    /// Of a durable job: grows with every claim. Hand it to resources that can refuse older ones.
+    /// Returns the fencing token of a durable job, which increases with every claim. Pass it to
+    /// external systems that can reject writes with an older token.
+    #[doc(alias = "fencing_token")]
     pub fn fence(&self) -> Option<Fence> {
         self.claim.map(|(_, fence)| fence)
     }
 
-    /// Whether this occurrence is still this replica's to run. For long work.
+    /// Returns an error if this replica has lost its claim on the occurrence. Call it during
+    /// long-running work.
     pub fn check(&self) -> Result<(), LostReason> {
         let live = self.handle.services.scheduler.incarnation();
         match self.claim {
@@ -68,8 +75,10 @@ impl Tick {
         }
     }
 
-    /// Says something in a chat, as [`BotHandle::post`] does. In a durable job it is said once,
-    /// however often the occurrence runs: the n-th post of an occurrence is one message.
+    /// Sends a message to a chat, like [`BotHandle::post`].
+    ///
+    /// In a durable job, posts are deduplicated by their order within the occurrence, so a retry
+    /// does not repeat them.
     pub async fn post(
         &mut self,
         chat: &ChatKey,
@@ -83,16 +92,18 @@ impl Tick {
         self.handle.post_as(id, chat, content.into()).await
     }
 
-    /// A way to the bot that outlives this run.
+    /// Returns a handle to the bot. Clone it to use it after this run.
     pub fn handle(&self) -> &BotHandle {
         &self.handle
     }
 }
 
-/// The code of a job, as a bound: an async function or closure of `&mut Tick` whose future is
-/// `Send`. Implemented for all of them; nobody names it.
+/// The trait bound for job handlers.
+///
+/// It is implemented for async functions and closures that take `&mut Tick` and return a `Send`
+/// future, so you do not need to implement it.
 pub trait JobHandler<'a>: Send + Sync + 'static {
-    /// What it returns.
+    /// The future that the handler returns.
     type Fut: Future<Output = Result> + Send + 'a;
 
     /// Runs one occurrence.

@@ -173,7 +173,11 @@ impl TurnRun {
         // The way of a switch is made together with where it leads.
         let Some(Entering { flow, state }) = live.core.take_switch() else {
             let (flow, step) = (live.flow.plan.name, live.core.step().0);
-            return Err(self.step_error(flow, step, "it switched to nothing".into()));
+            return Err(self.step_error(
+                flow,
+                step,
+                "the step switched flows without a target flow".into(),
+            ));
         };
         // Two conversations begun by one message have one name: their visits tell them apart.
         let fresh = Fresh::new(self.scope.origin(), live.core.step().1);
@@ -202,14 +206,17 @@ impl TurnRun {
             Driven::Done(Ended::Failed(source)) => match core.interrupted() {
                 Some(ConvoError::LeaseLost { reason, .. }) => End::Lost(reason),
                 _ if core.gave_up() => {
-                    tracing::info!(chat = %self.scope.shown(), %source, "a conversation gave up");
+                    tracing::info!(chat = %self.scope.shown(), %source, "conversation ended after too many invalid answers");
                     End::Over
                 }
                 _ => step_failed(again, self.step_error(flow, step, source)),
             },
             Driven::Done(Ended::Endless) => {
                 let max = super::scope::STEPS_MAX;
-                let why = format!("{max} steps in one turn and no question; let one of them ask");
+                let why = format!(
+                    "the flow ran {max} steps in one turn without asking a question; check for \
+                     an infinite loop"
+                );
                 step_failed(again, self.step_error(flow, step, why.into()))
             }
             Driven::Panicked(what) => {

@@ -128,7 +128,7 @@ impl Progress {
             Err(why) => Err(why),
         };
         if let Err(why) = written {
-            tracing::warn!(chat = %self.scope.shown(), %why, "a failed step keeps its answer");
+            tracing::warn!(chat = %self.scope.shown(), %why, "failed to clear the stored answer of a failed step");
         }
     }
 
@@ -141,7 +141,7 @@ impl Progress {
         let put = match now.map(|_| self.put(true)) {
             Some(Ok(put)) => Some(put),
             Some(Err(why)) => {
-                tracing::warn!(chat = %self.scope.shown(), %why, "a step's checkpoint cannot be made");
+                tracing::warn!(chat = %self.scope.shown(), %why, "failed to serialize a step's checkpoint");
                 self.refused.store(true, Ordering::Release);
                 None
             }
@@ -163,7 +163,7 @@ impl Progress {
                 Err(self.scope.check().err().unwrap_or(LostReason::Superseded))
             }
             Err(error) => {
-                tracing::warn!(chat = %self.scope.shown(), %error, "a step's progress is not committed");
+                tracing::warn!(chat = %self.scope.shown(), %error, "failed to commit a step's progress");
                 self.scope.put_back(said);
                 self.refused.store(puts, Ordering::Release);
                 match error {

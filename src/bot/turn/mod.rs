@@ -221,7 +221,7 @@ impl TurnRun {
             Err(error) => return End::Failed(error),
         };
         let Some(routed) = self.runtime.routes.find(&ctx.heard(), is_first) else {
-            tracing::debug!(chat = %self.scope.chat(), "no route takes this message");
+            tracing::debug!(chat = %self.scope.chat(), "no route matches the message");
             return End::Over;
         };
         match self.run_handler(routed, ctx).await {

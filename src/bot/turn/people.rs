@@ -75,7 +75,7 @@ impl TurnRun {
             Judged::Limited { first: true } => &gate.access.on_limit,
             Judged::Limited { first: false } => &None,
         };
-        tracing::debug!(chat = %self.scope.chat(), ?judged, "a message is not handled");
+        tracing::debug!(chat = %self.scope.chat(), ?judged, "message dropped by the access rules");
         if let Some(told) = told {
             Box::pin(self.say_as("access", told.clone())).await.map_err(End::Failed)?;
         }

@@ -87,16 +87,16 @@ impl TurnRun {
     ) -> Result<(Box<Live>, Resumed), Lost> {
         let changed = |why: &str| Err((Interruption::Changed, why.to_owned()));
         if let Some(stub) = checkpoint.stub {
-            return Err((stub.into(), "it could not be stored".to_owned()));
+            return Err((stub.into(), "the conversation could not be stored".to_owned()));
         }
         let Some(flow) = self.runtime.flows.get(checkpoint.flow.as_str()) else {
-            return changed("this bot has no such flow");
+            return changed("this bot has no flow with that name");
         };
         if flow.plan.stackful {
-            return changed("it has no steps any more");
+            return changed("the flow is now a single function without steps");
         }
         if checkpoint.ephemeral && *checkpoint.fingerprint != *flow.fingerprint {
-            return changed("its steps or its state are others now");
+            return changed("the flow's steps or state type changed");
         }
         let resumed = self.how(checkpoint, ctx);
         let (id, trail) = (checkpoint.conversation.clone(), checkpoint.trail.clone());
@@ -117,9 +117,9 @@ impl TurnRun {
                 Ok((Box::new(Live { row, stored: resumed.stored, ..*live }), resumed))
             }
             Err(BeginError::Undecodable(why)) => Err((Interruption::Undecodable, why)),
-            Err(BeginError::UnknownStep) => changed("it has no such step any more"),
+            Err(BeginError::UnknownStep) => changed("the step no longer exists"),
             Err(BeginError::OtherVersion | BeginError::OtherState) => {
-                changed("it is of another version, and nothing migrates it")
+                changed("the flow's version changed and it has no migration")
             }
         }
     }
@@ -202,7 +202,9 @@ impl TurnRun {
                     self.handover(&lost.name, HandoverOutcome::Reentered(reason));
                     return self.converse(live, Vec::new(), true, ctx.is_changed()).await;
                 }
-                None => tracing::warn!(chat = %self.scope.shown(), name = %lost.name, "no restart"),
+                None => {
+                    tracing::warn!(chat = %self.scope.shown(), name = %lost.name, "cannot restart the conversation; dropping it")
+                }
             },
             Fallback::Function(function) => match self.decided(&function, &lost, ctx).await {
                 Ok(None) => {}

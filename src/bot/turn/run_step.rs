@@ -186,7 +186,7 @@ impl Scope {
                 Err(self.check().err().unwrap_or(LostReason::Superseded))
             }
             Err(error) => {
-                tracing::warn!(chat = %self.shown(), %error, "replies are not committed yet");
+                tracing::warn!(chat = %self.shown(), %error, "failed to commit replies early; retrying");
                 self.put_back(said);
                 Ok(())
             }

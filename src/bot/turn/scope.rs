@@ -301,7 +301,7 @@ impl Scope {
                     () = &mut over => {
                         late = true;
                         // It was under way.
-                        let why = "the turn's time was over before its answer came".to_owned();
+                        let why = "the turn ended before the platform responded".to_owned();
                         Err(SendError::OutcomeUnknown { why }.into())
                     }
                 },
@@ -398,7 +398,7 @@ impl Scope {
         };
         if let Err(error) = made {
             // It is worth no second try, and no message of the user's.
-            tracing::debug!(chat = %self.chat(), ?gesture, %error, "a gesture is not shown");
+            tracing::debug!(chat = %self.chat(), ?gesture, %error, "failed to send a typing indicator, read receipt or reaction");
         }
         Ok(())
     }

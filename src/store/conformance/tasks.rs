@@ -1,4 +1,4 @@
-//! Scheduled tasks.
+//! Conformance checks for scheduled tasks.
 
 use tokio::time::timeout;
 
@@ -6,8 +6,8 @@ use super::{PATIENCE, Rig, fresh};
 use crate::store::Feature;
 use crate::types::Incarnation;
 
-/// A task is there once however many replicas see to it; each occurrence is claimed by one live
-/// session at a time, not before it is due, and its attempts are counted.
+/// Checks that creating a task is idempotent, that one live session at a time can claim an
+/// occurrence once it is due, and that attempts are counted.
 pub async fn g4_an_occurrence_is_one_replicas_until_it_is_finished(rig: &Rig) {
     let Some(coordinator) = rig.coordinator.as_deref() else { return };
     if !rig.supports(Feature::Tasks) {
@@ -28,20 +28,23 @@ pub async fn g4_an_occurrence_is_one_replicas_until_it_is_finished(rig: &Rig) {
     assert_eq!(store.claim_task(&id, due, stranger).await.unwrap(), None, "no such session");
     let first = store.claim_task(&id, due, me).await.unwrap().expect("it is free and due");
     assert_eq!(first.attempt, 1);
-    timeout(PATIENCE, changed).await.expect("a claim wakes").unwrap().unwrap();
-    assert_eq!(store.claim_task(&id, due, me).await.unwrap(), None, "claimed is claimed");
-    assert!(!store.ensure_task(&id, due, b"v2".to_vec()).await.unwrap(), "not under a claim");
+    timeout(PATIENCE, changed).await.expect("a claim must wake watchers").unwrap().unwrap();
+    assert_eq!(store.claim_task(&id, due, me).await.unwrap(), None, "already claimed");
+    assert!(
+        !store.ensure_task(&id, due, b"v2".to_vec()).await.unwrap(),
+        "a claimed task must not change"
+    );
 
     assert!(!store.return_task(&id, due, stranger).await.unwrap());
     assert!(store.return_task(&id, due, me).await.unwrap());
-    let second = store.claim_task(&id, due, me).await.unwrap().expect("it was given back");
+    let second = store.claim_task(&id, due, me).await.unwrap().expect("it was returned");
     assert_eq!(second.attempt, 2);
     assert!(second.fence > first.fence, "fences grow");
 
     let far = store.now_ms() + 3_600_000;
     assert!(store.finish_task(&id, due, me, Some(far)).await.unwrap());
-    assert!(!store.finish_task(&id, due, me, Some(far)).await.unwrap(), "it is over");
-    assert_eq!(store.claim_task(&id, far, me).await.unwrap(), None, "not before its time");
+    assert!(!store.finish_task(&id, due, me, Some(far)).await.unwrap(), "already finished");
+    assert_eq!(store.claim_task(&id, far, me).await.unwrap(), None, "not due yet");
     assert_eq!(store.task(&id).await.unwrap().unwrap().attempt, 0);
     assert!(store.ensure_task(&id, due, b"v2".to_vec()).await.unwrap());
     assert!(store.claim_task(&id, due, me).await.unwrap().is_some());

@@ -1,4 +1,4 @@
-//! Replies that wait to be sent.
+//! Conformance checks for unsent replies.
 
 use std::time::Duration;
 
@@ -6,8 +6,8 @@ use super::{Rig, chat, outgoing, turn};
 use crate::store::{Authority, Feature, Op};
 use crate::types::Incarnation;
 
-/// A store that tells what is unsent tells it to the outbox's owner alone, and doubts nothing that was always that
-/// one's.
+/// Checks that [`Store::unsent_replies`](crate::store::Store::unsent_replies) returns replies only
+/// to the outbox's owner, and reports none as in doubt if the owner never changed.
 pub async fn g3_unsent_replies_are_told_to_their_sender(rig: &Rig) {
     let Some(coordinator) = rig.coordinator.as_deref() else { return };
     if !rig.supports(Feature::Durability) {
@@ -25,9 +25,9 @@ pub async fn g3_unsent_replies_are_told_to_their_sender(rig: &Rig) {
     };
     let me = turn.incarnation();
     let Some(first) = ids(me, 0, 2).await else { return };
-    assert_eq!(first, "ab", "what is only listed does not count towards the limit");
+    assert_eq!(first, "ab", "replies that are only listed must not count toward the limit");
     assert_eq!(ids(me, 3, 9).await.unwrap(), "c");
-    assert_eq!(ids(Incarnation(u64::MAX), 0, 9).await.unwrap(), "", "they are not a stranger's");
+    assert_eq!(ids(Incarnation(u64::MAX), 0, 9).await.unwrap(), "", "only the owner may read them");
     assert!(store.mark_sent(&name, 1, me, Duration::ZERO).await.unwrap());
     assert_eq!(ids(me, 0, 9).await.unwrap(), "bc");
 }

@@ -20,11 +20,11 @@ pub(super) enum Order {
     Thaw,
 }
 
-/// A process that was to do something is gone, and nobody knows how far it came.
+/// The error returned by [`Sim::on`] if the host's process is not running or crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the process of host {host} is gone; what it was doing may be done or not")]
+#[error("the process on host {host} is not running; its work may or may not have completed")]
 pub struct Gone {
-    /// Where it ran.
+    /// The host's number.
     pub host: usize,
 }
 
@@ -40,35 +40,36 @@ pub(super) struct Shared {
     pub(super) leader: Mutex<Option<usize>>,
 }
 
-/// A running simulation. Clones are handles to the same one.
+/// A handle for controlling a running simulation. Clones refer to the same simulation.
 #[derive(Clone, Debug)]
 pub struct Sim(pub(super) Arc<Shared>);
 
 impl Sim {
-    /// How many hosts there are.
+    /// Returns the number of hosts.
     pub fn hosts(&self) -> usize {
         self.0.slots.len()
     }
 
-    /// Time since the beginning.
+    /// Returns the simulated time since the start.
     pub fn now(&self) -> Duration {
         self.0.net.now()
     }
 
-    /// A number below `below`, from the seed.
+    /// Returns a random number in `0..below`, derived from the seed.
     pub fn random(&self, below: u64) -> u64 {
         replica::random(below)
     }
 
-    /// Lets time pass. It costs nothing.
+    /// Waits for `time` of simulated time.
     pub async fn sleep(&self, time: Duration) {
         tokio::time::sleep(time).await;
     }
 
-    /// Waits until something is so, looking once a tick.
+    /// Waits until `is` returns `true`, checking once per simulated millisecond.
     ///
     /// # Panics
-    /// Where it is not after five minutes.
+    ///
+    /// Panics after five simulated minutes. The panic message includes `what`.
     pub async fn until(&self, what: &str, mut is: impl FnMut() -> bool) {
         let began = self.now();
         while !is() {
@@ -78,12 +79,12 @@ impl Sim {
         }
     }
 
-    /// The host whose node leads the group, as of the last look.
+    /// Returns the host of the most recently observed Raft leader.
     pub fn leader(&self) -> Option<usize> {
         *self.0.leader.lock()
     }
 
-    /// Waits until a node leads.
+    /// Waits until the cluster has a leader, and returns its host.
     pub async fn led(&self) -> usize {
         self.until("a leader", || self.leader().is_some()).await;
         self.leader().unwrap_or_default()
@@ -96,60 +97,63 @@ impl Sim {
         let _ = is_done.await;
     }
 
-    /// Ends a host's process as `kill -9` does: at once, with all that its disk has not synced.
+    /// Kills a host's process, like `kill -9`. Data that was not synced to disk can be lost.
     pub async fn crash(&self, host: usize) {
         self.order(host, Order::Crash { vanishes: false }).await;
     }
 
-    /// The machine is gone: as [`Sim::crash`], and whoever connects is not even refused.
+    /// Simulates the loss of a machine. This is like [`Sim::crash`], but connections to the host
+    /// time out instead of being refused.
     pub async fn vanish(&self, host: usize) {
         self.order(host, Order::Crash { vanishes: true }).await;
     }
 
-    /// Starts a process on what the disk of a host has.
+    /// Starts a crashed host's process again from the data on its disk.
     pub async fn restart(&self, host: usize) {
         self.order(host, Order::Start).await;
     }
 
-    /// Stops a host's process without telling it, as SIGSTOP does.
+    /// Suspends a host's process, like `SIGSTOP`.
     pub async fn pause(&self, host: usize) {
         self.order(host, Order::Freeze).await;
     }
 
-    /// Lets it go on.
+    /// Resumes a paused process.
     pub async fn resume(&self, host: usize) {
         self.order(host, Order::Thaw).await;
     }
 
-    /// What `from` sends to `to` does not arrive, and nobody is told.
+    /// Silently drops all messages from the host `from` to the host `to`.
     pub fn cut_one_way(&self, from: usize, to: usize) {
         self.0.net.cut(from, to, true);
     }
 
-    /// Two hosts do not reach each other.
+    /// Partitions two hosts from each other, in both directions.
     pub fn cut(&self, one: usize, other: usize) {
         self.cut_one_way(one, other);
         self.cut_one_way(other, one);
     }
 
-    /// A host reaches nobody, and nobody reaches it.
+    /// Partitions a host from all other hosts.
     pub fn isolate(&self, host: usize) {
         (0..self.hosts()).filter(|other| *other != host).for_each(|other| self.cut(host, other));
     }
 
-    /// What `from` sends to `to` takes so much longer.
+    /// Adds the latency `by` to messages from the host `from` to the host `to`.
     pub fn delay(&self, from: usize, to: usize, by: Duration) {
         self.0.net.slow(from, to, by.as_millis() as u64);
     }
 
-    /// The weather between all hosts. Of a thousand requests or answers `lost` disappear with
-    /// their connection, and of a thousand requests `twice` come a second time; a message takes up
-    /// to `slow`, so that requests overtake each other.
+    /// Makes the network between all hosts unreliable.
+    ///
+    /// Out of every 1,000 requests or responses, `lost` are dropped along with their connection.
+    /// Out of every 1,000 requests, `twice` are duplicated. Each message takes up to `slow`, which
+    /// reorders requests.
     pub fn weather(&self, lost: u32, twice: u32, slow: Duration) {
         self.0.net.weather(lost, twice, slow.as_millis() as u64);
     }
 
-    /// Every sync of a host's log takes so much longer.
+    /// Adds the latency `by` to every sync of a host's log.
     pub fn slow_disk(&self, host: usize, by: Duration) {
         self.0.disks[host].slow(by);
     }
@@ -161,18 +165,23 @@ impl Sim {
         self.0.disks[host].lie();
     }
 
-    /// The network is whole again and disks are fast. Processes stay as they are.
+    /// Removes all network faults and disk delays. Crashed and paused processes are not affected.
     pub fn heal(&self) {
         self.0.net.heal();
         self.0.disks.iter().for_each(|disk| disk.slow(Duration::ZERO));
     }
 
-    /// Whether a process runs on a host and its node belongs to the group.
+    /// Returns `true` if the host's process is running and its node has joined the cluster.
     pub fn is_up(&self, host: usize) -> bool {
         self.0.slots[host].replica().is_some()
     }
 
-    /// Runs something on a host, in its process: it stops, crashes and is cut off with it.
+    /// Runs `work` inside a host's process, so that pauses, crashes and partitions of the host
+    /// affect it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Gone`] if the process is not running, or crashes before `work` finishes.
     pub async fn on<F, T>(
         &self,
         host: usize,
@@ -195,7 +204,7 @@ impl Sim {
         }
     }
 
-    /// A user of a channel that replicas run by [`Replica::provider`].
+    /// Returns a simulated user of a channel that the replicas serve with [`Replica::provider`].
     pub fn user(&self, channel: &str, name: &str) -> SimUser {
         let provider = replica::channel(&self.0.providers, channel);
         SimUser::new(self.clone(), provider, channel, name)

@@ -51,9 +51,13 @@ const LOOK_EVERY: u32 = 10;
 /// A scenario that takes longer hangs.
 const LONGEST: Duration = Duration::from_secs(3600);
 
-/// A simulated group, before it runs.
+/// A deterministic simulation of a cluster.
 ///
-/// A flow of one's own survives the crash of the replica that was asking, and of the group's leader:
+/// Real nodes run on one thread with a simulated network, disk and clock. All randomness comes from
+/// the seed, so a failing run can be reproduced exactly.
+///
+/// This example checks that a conversation survives the crash of the leader, and then of every host
+/// in turn:
 ///
 /// ```
 /// use std::time::Duration;
@@ -62,7 +66,7 @@ const LONGEST: Duration = Duration::from_secs(3600);
 /// use botmesh::types::Prefix;
 ///
 /// let shop = Prefix::new("shop").unwrap();
-/// let group = SimCluster::new(3).seed(42).replicas(move |replica| {
+/// let cluster = SimCluster::new(3).seed(42).replicas(move |replica| {
 ///     let shop = shop.clone();
 ///     async move {
 ///         let coordinator = replica.coordinator(&shop, Duration::from_secs(2));
@@ -73,7 +77,7 @@ const LONGEST: Duration = Duration::from_secs(3600);
 ///         Ok(bot.build().await?.run_until(std::future::pending()).await?)
 ///     }
 /// });
-/// group.run(|sim| async move {
+/// cluster.run(|sim| async move {
 ///     let ann = sim.user("x", "ann");
 ///     ann.says("order").await.hears("What would you like?").await;
 ///     sim.crash(sim.led().await).await;
@@ -102,40 +106,41 @@ impl Debug for SimCluster {
     }
 }
 
-/// What really happened in a simulation.
+/// Counts of the events in a simulation. Use them to check that a scenario triggered the faults it
+/// intended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SimCounts {
-    /// Messages that arrived.
+    /// The number of network messages delivered.
     pub delivered: u64,
-    /// Entries applied, over all nodes and lives.
+    /// The number of log entries applied, across all nodes and restarts.
     pub applied: u64,
-    /// Leaders there were, by term.
+    /// The number of terms that had a leader.
     pub leaders: u64,
-    /// Processes that crashed.
+    /// The number of process crashes.
     pub crashes: u64,
-    /// Crashes that took something that was not synced.
+    /// The number of crashes that lost unsynced data.
     pub crashes_with_loss: u64,
-    /// Machines that vanished.
+    /// The number of machines lost through [`Sim::vanish`].
     pub vanished: u64,
-    /// Processes that were paused.
+    /// The number of process pauses.
     pub pauses: u64,
-    /// Messages swallowed by a cut.
+    /// The number of messages dropped by a partition.
     pub cut: u64,
-    /// Of those, where the other direction was open.
+    /// The number of messages dropped by a one-way partition. These are included in `cut`.
     pub cut_one_way: u64,
-    /// Messages that got lost.
+    /// The number of messages lost at random.
     pub lost: u64,
-    /// Requests that came twice.
+    /// The number of duplicated requests.
     pub doubled: u64,
-    /// Requests that overtook another to the same host.
+    /// The number of requests that overtook an earlier request to the same host.
     pub overtaken: u64,
-    /// Connections that were refused.
+    /// The number of refused connections.
     pub refused: u64,
-    /// Connections that ended with the other process.
+    /// The number of connections reset because the peer crashed.
     pub reset: u64,
-    /// Sessions that ended without being closed.
+    /// The number of sessions that ended without being closed.
     pub sessions_ended: u64,
-    /// Snapshots that were sent and installed.
+    /// The number of snapshots sent and installed.
     pub snapshots: u64,
 }
 
@@ -160,28 +165,28 @@ impl std::ops::AddAssign for SimCounts {
     }
 }
 
-/// How a simulation went.
+/// The result of a simulation. See [`SimCluster::report`].
 #[derive(Clone, Debug)]
 pub struct SimReport<T> {
-    /// Its seed.
+    /// The seed of the run.
     pub seed: u64,
-    /// How long it took, in its own time.
+    /// The duration of the run in simulated time.
     pub elapsed: Duration,
-    /// A hash of every message delivered and every entry applied, with their times.
+    /// A hash of every delivered message and applied entry, with their times.
     pub trace: String,
-    /// One line for each of these, where [`SimCluster::keep_lines`] asked for them.
+    /// One line per delivered message and applied entry, if [`SimCluster::keep_lines`] was set.
     pub lines: Vec<String>,
-    /// What really happened.
+    /// Counts of the events in the run.
     pub counts: SimCounts,
-    /// What must never happen and did: nodes that applied different things, two leaders of a
-    /// term, processes that did not come up.
+    /// The violations that were detected, such as diverging nodes, two leaders in one term, or a
+    /// process that failed to start.
     pub faults: Vec<String>,
-    /// What the scenario returned.
+    /// The scenario's return value.
     pub output: T,
 }
 
 impl SimCluster {
-    /// So many hosts, numbered from 0 on, that form a group by themselves.
+    /// Creates a simulation of `hosts` hosts, numbered from 0, that form a cluster automatically.
     pub fn new(hosts: usize) -> Self {
         Self {
             hosts,
@@ -194,42 +199,43 @@ impl SimCluster {
         }
     }
 
-    /// What everything random comes from. The same seed does the same again, in any process of the
-    /// same program.
+    /// Sets the random seed. Defaults to 0. With the same program, the same seed always produces
+    /// the same run.
     #[must_use]
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = seed;
         self
     }
 
-    /// The beat of the group.
+    /// Sets the Raft heartbeat interval and timeouts.
     #[must_use]
     pub fn timing(mut self, timing: Timing) -> Self {
         self.timing = timing;
         self
     }
 
-    /// The bounds of the nodes.
+    /// Sets the limits of each node.
     #[must_use]
     pub fn limits(mut self, limits: NodeLimits) -> Self {
         self.limits = limits;
         self
     }
 
-    /// The clocks of a host: its boot clock, and with it every timer there, runs so many millionths
-    /// faster than it should, and its wall clock is so many ms ahead.
+    /// Skews a host's clocks. Its monotonic clock and timers run `drift_ppm` parts per million too
+    /// fast, and its wall clock is `ahead_ms` milliseconds ahead.
     #[must_use]
     pub fn clocks(mut self, host: usize, drift_ppm: i64, ahead_ms: i64) -> Self {
         self.drifts.insert(host, (drift_ppm, ahead_ms));
         self
     }
 
-    /// What runs on each host besides its node: called in each life, once the node belongs to the
-    /// group, in the process of that life. It may end, or run until the process ends. An error fails
-    /// the simulation.
+    /// Sets the program that runs on each host alongside its node.
     ///
-    /// For an exact replay a program takes what is random from nowhere but its arguments, and its
-    /// `tokio::select!`s are `biased`.
+    /// The program is called after every start or restart, once the node has joined the cluster. It
+    /// can return or run until the process ends. An error fails the simulation.
+    ///
+    /// To keep runs reproducible, use only [`Replica::random`] for randomness and make every
+    /// `tokio::select!` `biased`.
     #[must_use]
     pub fn replicas<F>(mut self, program: impl Fn(Replica) -> F + Send + Sync + 'static) -> Self
     where
@@ -242,18 +248,19 @@ impl SimCluster {
         self
     }
 
-    /// Keeps a line for each thing that happens, to compare two runs by.
+    /// Records one line per event in [`SimReport::lines`], so that you can compare two runs.
     #[must_use]
     pub fn keep_lines(mut self) -> Self {
         self.keeps_lines = true;
         self
     }
 
-    /// Runs a scenario to its end, and tells how it went.
+    /// Runs a scenario to completion and returns a report.
     ///
     /// # Panics
-    /// Where the scenario does, or takes longer than an hour of the simulation's time; the seed is
-    /// printed. And inside an asynchronous runtime: it is one itself.
+    ///
+    /// Panics and prints the seed if the scenario panics or exceeds one simulated hour. Also panics
+    /// if called inside an async runtime.
     pub fn report<F: Future>(self, scenario: impl FnOnce(Sim) -> F) -> SimReport<F::Output> {
         let chance = seeded::begin(self.seed);
         let says = SaysSeed { hosts: self.hosts, seed: self.seed };
@@ -262,10 +269,12 @@ impl SimCluster {
         report
     }
 
-    /// As [`SimCluster::report`], for what the scenario returns.
+    /// Runs a scenario to completion and returns its output.
     ///
     /// # Panics
-    /// As there, and where something happened that must never happen.
+    ///
+    /// Panics in the same cases as [`SimCluster::report`], and if the simulation detected any
+    /// [violation](SimReport::faults).
     pub fn run<F: Future>(self, scenario: impl FnOnce(Sim) -> F) -> F::Output {
         let hosts = self.hosts;
         let report = self.report(scenario);
@@ -287,7 +296,7 @@ impl Drop for SaysSeed {
         if std::thread::panicking() {
             let Self { hosts, seed } = self;
             eprintln!(
-                "to see it again: the same scenario on SimCluster::new({hosts}).seed({seed})"
+                "to reproduce, run the same scenario on SimCluster::new({hosts}).seed({seed})"
             );
         }
     }
@@ -306,7 +315,7 @@ impl Root {
         let below = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
         let root = below.join(name);
         std::fs::create_dir_all(&root)
-            .unwrap_or_else(|error| panic!("cannot make {}: {error}", root.display()));
+            .unwrap_or_else(|error| panic!("failed to create {}: {error}", root.display()));
         Self(root)
     }
 }
@@ -377,7 +386,7 @@ impl World {
         let output = loop {
             tick += 1;
             let now = TICK * tick;
-            assert!(now < LONGEST, "the scenario has not ended after {now:?}");
+            assert!(now < LONGEST, "the scenario did not finish within {now:?}");
             let net = &self.common.net;
             net.set_now(now);
             net.deliver();
@@ -446,14 +455,15 @@ impl World {
         let mut faults = net.faults();
         faults.append(&mut self.common.failures.lock());
         for (term, hosts) in self.led.iter().filter(|(_, hosts)| hosts.len() > 1) {
-            faults.push(format!("hosts {hosts:?} all led in term {term}"));
+            faults.push(format!("hosts {hosts:?} were all leaders in term {term}"));
         }
         let mut states: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
         for look in self.hosts.iter().filter_map(|host| host.look(true)) {
             states.entry(look.applied).or_default().extend(look.hash);
         }
         for (index, hashes) in states.iter().filter(|(_, hashes)| hashes.len() > 1) {
-            faults.push(format!("nodes hold {} different states at {index}", hashes.len()));
+            faults
+                .push(format!("nodes have {} different states at log index {index}", hashes.len()));
         }
         let (trace, lines, elapsed) = (net.trace(), net.lines(), net.now());
         // Not crashes of the scenario's.

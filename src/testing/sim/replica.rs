@@ -28,10 +28,10 @@ pub(super) fn random(below: u64) -> u64 {
     seeded::draw(|chance| rand::RngExt::random_range(chance, 0..below.max(1))).unwrap_or_default()
 }
 
-/// One life of a replica: its node, and what a bot on it needs.
+/// One run of a simulated host's process. It provides the node and everything that a bot needs.
 ///
-/// Everything a program makes of it belongs to this life. Keep none of it outside the program: a
-/// process that crashed leaves nothing behind.
+/// Do not keep it, or anything created from it, outside the host's program. A simulated crash must
+/// be able to drop all of it.
 #[derive(Clone, Debug)]
 pub struct Replica {
     number: usize,
@@ -53,44 +53,45 @@ impl Replica {
         Self { number, node, clock, net, shared, own: Arc::default() }
     }
 
-    /// Which host, from 0 on.
+    /// Returns the host's number, starting at 0.
     pub fn number(&self) -> usize {
         self.number
     }
 
-    /// Its node.
+    /// Returns the host's Raft node.
     pub fn node(&self) -> &Node {
         &self.node
     }
 
-    /// The boot clock of its host.
+    /// Returns the host's clock.
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
     }
 
-    /// Time since the beginning, which no host knows: for records of what happened when.
+    /// Returns the simulated time since the start, unaffected by clock skew. Use it to timestamp a
+    /// test's records.
     pub fn elapsed(&self) -> std::time::Duration {
         self.net.now()
     }
 
-    /// A number below `below`, from the seed.
+    /// Returns a random number in `0..below`, derived from the seed.
     pub fn random(&self, below: u64) -> u64 {
         random(below)
     }
 
-    /// Rows, checkpoints and locks.
+    /// Returns this node's store for the namespace `prefix`.
     pub fn store(&self, prefix: &Prefix) -> GroupStore {
         GroupStore::new(self.node.as_group(), prefix.clone())
     }
 
-    /// A coordinator named after the host, with this lease.
+    /// Creates a coordinator with the given lease and a replica ID based on the host's number.
     pub fn coordinator(&self, prefix: &Prefix, lease: std::time::Duration) -> RaftCoordinator {
         let replica_id = Some(ReplicaId(format!("r{}", self.number)));
         let options = CoordinatorOptions { lease, replica_id };
         RaftCoordinator::new(self.node.as_group(), prefix.clone(), options)
     }
 
-    /// A channel whose users speak to whichever replica is there: see
+    /// Returns this replica's provider for the channel `id`. Send messages to it with
     /// [`Sim::user`](super::Sim::user).
     pub fn provider(&self, id: &str) -> ScriptedProvider {
         let mut own = self.own.lock();

@@ -13,8 +13,10 @@ const PATIENCE: Duration = Duration::from_secs(180);
 /// Between two tries.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// A user of a channel. What they say is sent, under one id, to one replica after the other until
-/// one has taken it, as a transport's webhook would be. Clones listen on together.
+/// A simulated user.
+///
+/// Like a platform's webhook, it retries each message with the same ID on one replica after
+/// another, until one accepts it. Clones share their position in the list of received replies.
 #[derive(Clone, Debug)]
 pub struct SimUser {
     sim: Sim,
@@ -30,34 +32,40 @@ impl SimUser {
         Self { sim, provider, channel, name, listened: Arc::default() }
     }
 
-    /// Says something; returns when a replica has taken it.
+    /// Sends a message and waits until a replica accepts it.
     ///
     /// # Panics
-    /// Where none has for three minutes.
+    ///
+    /// Panics if no replica accepts it within three simulated minutes.
     pub async fn says(&self, text: &str) -> &Self {
         let first = self.sim.random(self.sim.hosts() as u64) as usize;
         self.says_at(first, text).await;
         self
     }
 
-    /// As [`SimUser::says`], to this replica first; the id it was taken under.
+    /// Like [`SimUser::says`], but tries the host `first` first and returns the message's ID.
     ///
     /// # Panics
-    /// As there.
+    ///
+    /// Panics if no replica accepts the message within three simulated minutes.
     pub async fn says_at(&self, first: usize, text: &str) -> String {
         let id = format!("{}-{}", self.name, seeded::number().unwrap_or_default());
         let began = self.sim.now();
         let mut host = first;
         while !self.offers(host, &id, text).await {
-            assert!(self.sim.now() - began < PATIENCE, "{}: nobody takes {text:?}", self.name);
+            assert!(
+                self.sim.now() - began < PATIENCE,
+                "{}: no replica accepted {text:?}",
+                self.name
+            );
             host = (host + 1) % self.sim.hosts();
             self.sim.sleep(AGAIN).await;
         }
         id
     }
 
-    /// Says something to one replica, once; whether it was taken. Where it was not, it may have been
-    /// all the same.
+    /// Sends a message to one replica without retrying. Returns `true` if the replica confirmed it.
+    /// After `false`, the message may still have been accepted.
     pub async fn offers(&self, host: usize, id: &str, text: &str) -> bool {
         let (channel, name) = (self.channel.clone(), self.name.clone());
         let (id, text) = (id.to_owned(), text.to_owned());
@@ -69,25 +77,27 @@ impl SimUser {
         matches!(within, Ok(Ok(true)))
     }
 
-    /// Listens for the next reply, which has to be this text.
+    /// Waits for the next reply and asserts that its text is `text`.
     ///
     /// # Panics
-    /// Where it is another, or none comes.
+    ///
+    /// Panics if the text differs, or if no reply arrives within three simulated minutes.
     pub async fn hears(&self, text: &str) -> &Self {
         let heard = self.next(&format!("{text:?}")).await;
-        assert_eq!(heard.text, text, "{} heard something else", self.name);
+        assert_eq!(heard.text, text, "{} received an unexpected reply", self.name);
         self
     }
 
-    /// Listens for the next reply.
+    /// Waits for the next reply and returns it.
     ///
     /// # Panics
-    /// Where none comes.
+    ///
+    /// Panics if no reply arrives within three simulated minutes.
     pub async fn hears_any(&self) -> Heard {
-        self.next("anything").await
+        self.next("any reply").await
     }
 
-    /// All this user was told so far.
+    /// Returns all replies that this user has received so far.
     pub fn heard(&self) -> Vec<Heard> {
         self.provider.user(&self.name).heard()
     }

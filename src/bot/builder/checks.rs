@@ -1,0 +1,97 @@
+//! Validates the providers, flows, routes and jobs that a builder has collected.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+
+use super::{BotBuilder, Carriers};
+use crate::bot::conversation::flow::AnyFlow;
+use crate::bot::error::Fault;
+use crate::bot::schedule::Scheduled;
+use crate::clock::SystemClock;
+use crate::provider::Provider;
+use crate::store::Feature;
+
+impl BotBuilder {
+    pub(super) fn check_providers(
+        &self,
+        faults: &mut Vec<Fault>,
+    ) -> BTreeMap<String, Arc<dyn Provider>> {
+        let mut providers: BTreeMap<String, Arc<dyn Provider>> = BTreeMap::new();
+        for provider in &self.providers {
+            let id = provider.id().to_owned();
+            if let Err(error) = crate::types::check_name("provider ID", &id) {
+                faults.push(Fault::ProviderName { id, why: error.to_string() });
+            } else if providers.insert(id.clone(), provider.clone()).is_some() {
+                faults.push(Fault::ProviderTwice { id });
+            }
+        }
+        if self.providers.is_empty() {
+            faults.push(Fault::NoProvider);
+        }
+        providers
+    }
+
+    pub(super) fn check_flows(&self, faults: &mut Vec<Fault>) -> HashMap<&'static str, AnyFlow> {
+        let mut flows = HashMap::new();
+        for flow in &self.flows {
+            let name = flow.plan.name;
+            let steps = flow.steps();
+            let mut seen = HashSet::new();
+            if let Some(twice) = steps.iter().find(|step| !seen.insert(**step)) {
+                let why = format!("two steps are named {twice:?}; give each a unique name");
+                faults.push(Fault::FlowSteps { flow: name.to_owned(), why });
+            }
+            if steps.is_empty() {
+                let why = "the flow has no steps; add at least one".to_owned();
+                faults.push(Fault::FlowSteps { flow: name.to_owned(), why });
+            }
+            if flows.insert(name, flow.clone()).is_some() {
+                faults.push(Fault::FlowTwice { flow: name.to_owned() });
+            }
+        }
+        flows
+    }
+
+    pub(super) fn check_routes(&self, faults: &mut Vec<Fault>) {
+        let mut seen = HashSet::new();
+        for (route, _) in &self.routes {
+            if !seen.insert(route) {
+                faults.push(Fault::RouteTwice { route: route.to_string() });
+            }
+            if let Some(why) = route.fault() {
+                faults.push(Fault::Route { route: route.to_string(), why });
+            }
+        }
+    }
+
+    pub(super) fn check_jobs(
+        &mut self,
+        carriers: Option<&Carriers>,
+        faults: &mut Vec<Fault>,
+    ) -> Vec<Arc<Scheduled>> {
+        let clock = carriers.map_or_else(SystemClock::shared, |found| found.coordinator.clock());
+        if let (Some(scheduler), Some(carriers)) = (&self.scheduler, carriers)
+            && scheduler.prefix() != carriers.store.prefix()
+        {
+            let (scheduler, store) = (scheduler.prefix(), carriers.store.prefix());
+            let (scheduler, store) = (scheduler.to_string(), store.to_string());
+            faults.push(Fault::SchedulerPrefix { scheduler, store });
+        }
+        let keeps = carriers.is_none_or(|carriers| carriers.store.supports(Feature::Tasks));
+        let (mut jobs, mut ids) = (Vec::new(), HashSet::new());
+        for (job, handler) in std::mem::take(&mut self.jobs) {
+            if let Some(id) = job.durable_id().map(str::to_owned) {
+                if !keeps {
+                    faults.push(Fault::JobNotDurable { job: job.to_string() });
+                }
+                if !ids.insert(id.clone()) {
+                    faults.push(Fault::JobTwice { id });
+                }
+            }
+            if let Some(schedule) = job.check(clock.wall_ms(), faults) {
+                jobs.push(Arc::new(Scheduled { job, schedule, handler }));
+            }
+        }
+        jobs
+    }
+}

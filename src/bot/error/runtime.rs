@@ -1,0 +1,260 @@
+//! The errors that a running bot reports as events.
+
+use std::error::Error;
+use std::fmt;
+use std::time::Duration;
+
+use super::{EnterError, ReplyError, SharedError};
+use crate::coordinator::CoordinationError;
+use crate::provider::SendError;
+use crate::store::{CommitError, StoreError};
+
+/// What follows a failure while a message is handled.
+const AGAIN: &str =
+    "with durability, the message is retried, and dead-lettered after its last attempt";
+
+/// An error reported by [`Event::Error`](crate::bot::Event::Error). The bot keeps running after each of
+/// these.
+///
+/// The message includes the text of the variant's `source` field, so
+/// [`Error::source`](std::error::Error::source) continues with that error's own cause. To inspect
+/// or downcast the original error, match on the variant.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum RuntimeError {
+    /// The coordinator failed to provide a turn, session or commit.
+    Coordination(CoordinationError),
+    /// A handler returned an error. With durability, the message is retried.
+    Handler {
+        /// The chat key.
+        chat: String,
+        /// The handler's route.
+        route: String,
+        /// The attempt number, starting at 1.
+        attempt: u32,
+        /// The error that the handler returned.
+        source: SharedError,
+    },
+    /// A step returned an error. With durability, the message is retried.
+    Step {
+        /// The chat key.
+        chat: String,
+        /// The flow's name.
+        flow: String,
+        /// The step's name.
+        step: String,
+        /// The attempt number, starting at 1.
+        attempt: u32,
+        /// The error that the step returned.
+        source: SharedError,
+    },
+    /// A handler or a step panicked.
+    Panicked {
+        /// The chat key.
+        chat: String,
+        /// The code that panicked: `handler …` or `step … of flow …`.
+        place: String,
+        /// The attempt number, starting at 1.
+        attempt: u32,
+        /// The panic's message.
+        what: String,
+    },
+    /// A journaled message could not be decoded.
+    Message {
+        /// The chat key.
+        chat: String,
+        /// The message's ID.
+        id: String,
+        /// The decoding error.
+        why: String,
+    },
+    /// A process exited during every attempt to handle a message.
+    Interrupted {
+        /// The chat key.
+        chat: String,
+        /// The message's ID.
+        id: String,
+        /// The number of interrupted attempts.
+        times: u32,
+    },
+    /// The chat's data could not be read. With durability, the message is retried.
+    Store {
+        /// The chat key.
+        chat: String,
+        /// The read error.
+        source: StoreError,
+    },
+    /// The turn's changes could not be committed. With durability, the message is retried.
+    Commit {
+        /// The chat key.
+        chat: String,
+        /// The write error.
+        source: CommitError,
+    },
+    /// A stored conversation could not be resumed, so the [`Fallback`](crate::bot::Fallback) applies.
+    Checkpoint {
+        /// The chat key.
+        chat: String,
+        /// The flow's name.
+        flow: String,
+        /// The reason that it cannot be resumed.
+        why: String,
+    },
+    /// A step or handler blocked its thread past the step timeout. Its turn was revoked, so its
+    /// later sends and writes are rejected.
+    Blocked {
+        /// The chat key.
+        chat: String,
+        /// The step timeout.
+        settle: Duration,
+    },
+    /// A flow could not be entered.
+    Enter {
+        /// The chat key.
+        chat: String,
+        /// The underlying error.
+        source: EnterError,
+    },
+    /// A reply could not be sent and will not be retried.
+    Send {
+        /// The chat key.
+        chat: String,
+        /// The reply's ID.
+        id: String,
+        /// The send error.
+        source: ReplyError,
+    },
+    /// A reply cannot be sent until an operator fixes the provider's configuration.
+    Unsent {
+        /// The chat key.
+        chat: String,
+        /// The reply's ID.
+        id: String,
+        /// The send error, which describes the fix.
+        source: SendError,
+    },
+    /// A job failed, panicked or timed out. A durable job is retried, preferably on another
+    /// replica.
+    Job {
+        /// A description of the job, with its ID and schedule.
+        job: String,
+        /// The attempt number, starting at 1.
+        attempt: u32,
+        /// The error that the job returned.
+        source: SharedError,
+    },
+    /// One item in an incoming batch was skipped or deferred. The other items were handled.
+    Item {
+        /// The provider's ID.
+        provider: String,
+        /// The item's position in the batch.
+        at: String,
+        /// The problem with the item.
+        why: String,
+    },
+    /// A provider stopped unexpectedly and will be restarted.
+    Provider {
+        /// The provider's ID.
+        provider: String,
+        /// The reason that it stopped.
+        why: String,
+    },
+}
+
+impl fmt::Display for RuntimeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Coordination(error) => write!(f, "{error}"),
+            Self::Handler { route, chat, attempt, source } => write!(
+                f,
+                "handler {route} failed for {chat} (attempt {attempt}): {source}; {AGAIN}"
+            ),
+            Self::Step { step, flow, chat, attempt, source } => write!(
+                f,
+                "step {step} of flow {flow} failed for {chat} (attempt {attempt}): {source}; \
+                 {AGAIN}"
+            ),
+            Self::Panicked { place, chat, attempt, what } => {
+                write!(f, "{place} panicked for {chat} (attempt {attempt}): {what}; {AGAIN}")
+            }
+            Self::Message { id, chat, why } => write!(
+                f,
+                "failed to decode message {id} in {chat}: {why}; it becomes a dead letter"
+            ),
+            Self::Interrupted { id, chat, times } => write!(
+                f,
+                "abandoning message {id} in {chat}: {times} processes exited while handling it; \
+                 it becomes a dead letter"
+            ),
+            Self::Store { chat, source } => write!(f, "failed to load {chat}: {source}; {AGAIN}"),
+            Self::Commit { chat, source } => {
+                write!(f, "failed to commit the turn for {chat}: {source}; {AGAIN}")
+            }
+            Self::Checkpoint { flow, chat, why } => write!(
+                f,
+                "cannot resume the conversation {flow} in {chat}: {why}; applying the handover \
+                 fallback"
+            ),
+            Self::Blocked { chat, settle } => write!(
+                f,
+                "a handler or step for {chat} blocked its thread past the step timeout of \
+                 {settle:?}, so its turn was revoked; move blocking work to \
+                 tokio::task::spawn_blocking"
+            ),
+            Self::Enter { chat, source } => write!(f, "flow error in {chat}: {source}; {AGAIN}"),
+            Self::Send { id, chat, source } => write!(
+                f,
+                "failed to send reply {id} to {chat}: {source}; skipping it and continuing with \
+                 the next reply"
+            ),
+            Self::Unsent { id, chat, source } => write!(
+                f,
+                "cannot send reply {id} to {chat} yet: {source}; it stays queued and will be \
+                 retried"
+            ),
+            Self::Job { job, attempt, source } => write!(
+                f,
+                "job {job} failed (attempt {attempt}): {source}; it will be retried or run at \
+                 its next scheduled time"
+            ),
+            Self::Item { provider, at, why } => write!(
+                f,
+                "provider {provider} could not process {at}: {why}; the rest of the batch was \
+                 handled"
+            ),
+            Self::Provider { provider, why } => {
+                write!(f, "provider {provider} stopped: {why}; it will be restarted")
+            }
+        }
+    }
+}
+
+// Not derived: the message already includes `source`, so a derived chain would print it twice.
+impl Error for RuntimeError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            Self::Coordination(error) => error.source(),
+            Self::Handler { source, .. } | Self::Step { source, .. } | Self::Job { source, .. } => {
+                source.source()
+            }
+            Self::Store { source, .. } => source.source(),
+            Self::Commit { source, .. } => source.source(),
+            Self::Enter { source, .. } => source.source(),
+            Self::Send { source, .. } => source.source(),
+            Self::Unsent { source, .. } => source.source(),
+            Self::Panicked { .. }
+            | Self::Message { .. }
+            | Self::Interrupted { .. }
+            | Self::Checkpoint { .. }
+            | Self::Blocked { .. }
+            | Self::Item { .. }
+            | Self::Provider { .. } => None,
+        }
+    }
+}
+
+impl From<CoordinationError> for RuntimeError {
+    fn from(error: CoordinationError) -> Self {
+        Self::Coordination(error)
+    }
+}
