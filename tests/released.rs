@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod released {
+    mod aliases;
     mod api;
     mod data;
     mod in_doubt;

@@ -9,6 +9,7 @@ use botmesh::bot::{BotBuilder, Convo, Durability, Event, Flow, FlowId, Route, Ru
 use botmesh::cli::demo;
 use botmesh::provider::SendError;
 use botmesh::steps;
+use botmesh::store::StoreExt;
 use tokio::sync::Semaphore;
 
 use super::support::{Bots, next_event, stored, until};
@@ -209,6 +210,31 @@ async fn q6_the_author_says_which_failures_are_tried_again() {
     let bodies = dead.iter().map(|letter| String::from_utf8_lossy(&letter.record.body));
     let bodies: Vec<_> = bodies.collect();
     assert!(bodies.len() == 2 && bodies[0].contains("hopeless"), "nothing is lost: {bodies:?}");
+}
+
+#[tokio::test]
+async fn q6_a_dead_letter_can_be_retried_or_discarded() {
+    let mut bots = Bots::new();
+    let runs = Arc::new(AtomicU32::new(0));
+    let a = bots.start(|bot| {
+        let runs = runs.clone();
+        bot.retry_if(|_, _| false).failure_message("Failed.").on(Route::Any, async move |ctx| {
+            if runs.fetch_add(1, Ordering::SeqCst) < 2 {
+                return Err("the database is down".into());
+            }
+            Ok(ctx.reply(format!("handled {}", ctx.text())).await?)
+        })
+    });
+    let a = a.await;
+    let (ann, store) = (a.provider.user("ann"), a.bot.store());
+    ann.says("one").await.hears("Failed.").await;
+    ann.says("two").await.hears("Failed.").await;
+    let dead = store.dead_letters().await.unwrap();
+    assert!(store.discard_dead_letter(dead[0].ticket).await.unwrap());
+    assert!(!store.retry_dead_letter(dead[0].ticket).await.unwrap(), "it was discarded");
+    assert!(store.retry_dead_letter(dead[1].ticket).await.unwrap());
+    ann.hears("handled two").await;
+    assert!(store.dead_letters().await.unwrap().is_empty());
 }
 
 /// An attempt that failed has done nothing, also where it was the last.

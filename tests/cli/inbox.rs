@@ -88,7 +88,7 @@ async fn q1_a_message_that_ends_processes_becomes_a_dead_letter_and_all_others_a
         line.contains("ERROR") && line.contains("#d3ad746b") && line.contains("poison-1")
     };
     let said: Vec<&str> = logs.iter().flat_map(|log| log.lines()).filter(named).collect();
-    assert!(said.iter().any(|line| line.contains("5 processes ended")), "{said:#?}");
+    assert!(said.iter().any(|line| line.contains("5 processes exited")), "{said:#?}");
     assert!(said.iter().any(|line| line.contains("message dead-lettered")), "{said:#?}");
     assert!(!logs.concat().contains("mallory"), "q8: who reads the log does not learn who talks");
 }

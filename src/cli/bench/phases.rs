@@ -27,7 +27,7 @@ const POINTS: [(&str, &[&[&str]]); 4] = [
             &["session expired", "done=Ok"],
         ],
     ),
-    ("granted", &[&["an outbox is this replica's now"]]),
+    ("granted", &[&["took over an outbox"]]),
 ];
 
 /// How long after `died` each point was first reached in what was logged since; only those that were.
