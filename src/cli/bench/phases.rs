@@ -74,7 +74,7 @@ mod tests {
         assert_eq!(found, [("detected", ms(3)), ("elected", ms(20))]);
         assert!(!are_whole(&found));
         let passed = "2026-01-01T00:00:00.130Z  INFO x: session expired session=7 done=Ok(())\n\
-                      2026-01-01T00:00:00.140Z DEBUG x: an outbox is this replica's now chat=c\n";
+                      2026-01-01T00:00:00.140Z DEBUG x: took over an outbox chat=c\n";
         let found = since(died.into(), &[passed.to_owned()]);
         assert_eq!(found, [("detected", ms(30)), ("declared", ms(30)), ("granted", ms(40))]);
         assert!(are_whole(&found));
