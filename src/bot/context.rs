@@ -21,7 +21,7 @@ use crate::types::{ChatKey, Fence, Message};
 /// The context of a handler or hook. It provides the incoming message and methods to respond.
 ///
 /// A `Ctx` is only borrowed for the chat's turn and cannot be cloned. For work that outlives the
-/// turn, use a [`BotHandle`](super::handle::BotHandle).
+/// turn, use a [`BotHandle`].
 #[doc(alias = "Context")]
 pub struct Ctx {
     scope: Arc<Scope>,

@@ -17,7 +17,7 @@ const AGAIN: &str =
 /// these.
 ///
 /// The message includes the text of the variant's `source` field, so
-/// [`Error::source`](std::error::Error::source) continues with that error's own cause. To inspect
+/// [`Error::source`] continues with that error's own cause. To inspect
 /// or downcast the original error, match on the variant.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
