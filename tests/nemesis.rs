@@ -12,11 +12,13 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod nemesis {
+    pub(crate) mod gallery;
     pub(crate) mod lives;
     pub(crate) mod load;
     pub(crate) mod overload;
     pub(crate) mod plan;
     pub(crate) mod platform;
+    pub(crate) mod storage;
     pub(crate) mod strike;
 }
 
@@ -81,6 +83,7 @@ fn summary(seed: u64, took: Duration, done: &Done, seen: &mut Seen) {
         percentile(&mut seen.heard, 0.99),
         percentile(&mut seen.heard, 1.0)
     );
+    println!("  {} files sent, each downloaded intact", seen.files);
     println!("  {histories} histories of {calls} calls ({unknown} unknown), {turns} turns");
     println!("  {} violations", violations.len());
 }
@@ -105,6 +108,7 @@ async fn b1_e2_g1_k6_the_group_keeps_its_word_whatever_fails() {
         demo: Demo::new(nemesis.cluster.public().impatient(ATTEMPT)),
         api: nemesis.cluster.api().impatient(ATTEMPT),
         platform: nemesis.platform.clone(),
+        gallery: nemesis.gallery.clone(),
     };
     let mut load = Load::start(&doors, seed, USERS, PROGRAMS);
     let began = Instant::now();
@@ -143,6 +147,7 @@ async fn b1_e2_g1_k6_the_group_keeps_its_word_whatever_fails() {
     assert_eq!(*counts.differing.lock().unwrap(), Vec::<String>::new(), "answers under one key");
     assert_eq!(counts.stalls.load(Relaxed), 0, "a turn was not granted in time");
     nemesis.cluster.states_are_equal().await;
+    nemesis.all_files_are_everywhere().await;
     for node in &nemesis.cluster.nodes {
         assert!(!node.printed().contains("panicked at"), "{}:\n{}", node.name, node.printed());
     }
@@ -154,6 +159,7 @@ async fn b1_e2_g1_k6_the_group_keeps_its_word_whatever_fails() {
     assert!(done.len() >= KINDS_MIN, "coverage: only {} kinds of fault: {done:?}", done.len());
     assert!(seen.unknown > 0 || counts.settled_by_retry.load(Relaxed) > 0, "coverage: no doubt");
     assert!(seen.messages >= 100 && seen.histories >= 10, "coverage: {seen:?}");
+    assert!(nemesis.gallery.is_none() || seen.files >= 20, "coverage: {} files", seen.files);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 
+use super::gallery::Gallery;
 use super::platform;
 use support::api::Api;
 use support::bot_api::BotApi;
@@ -31,6 +32,8 @@ const SIZE: Size = Size { clients: 3, rounds: 4, stall: PATIENCE };
 pub(crate) struct Seen {
     /// Messages taken and answered.
     pub(crate) messages: usize,
+    /// Files sent, each downloaded and compared.
+    pub(crate) files: usize,
     /// Chats judged.
     pub(crate) chats: usize,
     /// Histories judged.
@@ -72,6 +75,8 @@ pub(crate) struct Doors {
     pub(crate) api: Api,
     /// The chat platform, where the nodes have one.
     pub(crate) platform: Option<BotApi>,
+    /// The user who requests files, if the nodes can send any.
+    pub(crate) gallery: Option<Gallery>,
 }
 
 impl Load {
@@ -93,6 +98,17 @@ impl Load {
             let talk =
                 platform::talk(api.expect("it is"), person, random, seen.clone(), stop.clone());
             tasks.spawn(talk);
+        }
+        if let Some(gallery) = doors.gallery.clone() {
+            let (shown, random) = (Arc::<AtomicU64>::default(), StdRng::seed_from_u64(!seed));
+            answers.push(shown.clone());
+            tasks.spawn(gallery.browse(
+                doors.demo.clone(),
+                shown,
+                random,
+                seen.clone(),
+                stop.clone(),
+            ));
         }
         for program in 0..programs {
             let numbers = (program..).step_by(programs as usize);

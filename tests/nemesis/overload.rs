@@ -34,7 +34,12 @@ async fn m3_no_lease_ends_while_every_processor_is_busy() {
     let cluster = Cluster::start(Options::nodes(3)).await;
     let before = sessions(&cluster).await;
     assert_eq!(before.len(), 3, "a session a replica: {before:?}");
-    let doors = Doors { demo: Demo::new(cluster.public()), api: cluster.api(), platform: None };
+    let doors = Doors {
+        demo: Demo::new(cluster.public()),
+        api: cluster.api(),
+        platform: None,
+        gallery: None,
+    };
     let mut load = Load::start(&doors, 1, 6, 3);
     busy(Duration::from_secs(seconds)).await;
     load.check();

@@ -78,10 +78,18 @@ pub(crate) enum Kind {
     HungDisk,
     /// The chat platform answers nothing but errors: 500, 429 and 401 in turn.
     PlatformFails,
+    /// Each node in turn gets an empty disk, as soon as `can-stop` allows it.
+    ReplaceDisks,
+    /// Stored files are corrupted on one or two nodes.
+    CorruptFiles,
+    /// A node rejoins with an empty disk over a throttled link.
+    ThrottledJoin,
+    /// A backup is taken under load, restored to a separate cluster and checked.
+    BackupAndRestore,
 }
 
 /// All of them.
-pub(crate) const ALL: [Kind; 33] = [
+pub(crate) const ALL: [Kind; 37] = [
     Kind::KillLeader,
     Kind::KillFollower,
     Kind::KillHolder,
@@ -115,6 +123,10 @@ pub(crate) const ALL: [Kind; 33] = [
     Kind::StopAll,
     Kind::HungDisk,
     Kind::PlatformFails,
+    Kind::ReplaceDisks,
+    Kind::CorruptFiles,
+    Kind::ThrottledJoin,
+    Kind::BackupAndRestore,
 ];
 
 /// One fault. Nodes are drawn as numbers; what they mean (the leader, another than it) is settled

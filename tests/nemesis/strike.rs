@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::json;
 
+use super::gallery::Gallery;
 use super::lives::FAKETIME;
 use super::plan::{ALL, Fault, Kind};
 use super::platform;
@@ -49,6 +50,8 @@ pub(crate) struct Nemesis {
     pub(crate) chats: Vec<Chat>,
     /// The chat platform that the nodes' bot is on, where their program has it.
     pub(crate) platform: Option<BotApi>,
+    /// The files that the bot has sent, if the nodes' program can send any.
+    pub(crate) gallery: Option<Gallery>,
     demo: Demo,
     /// Messages so far whose handling ended processes.
     poisoned: usize,
@@ -79,7 +82,7 @@ impl Nemesis {
         if is_poisonous() {
             platform = Some(BotApi::start().await);
         } else {
-            for kind in [Kind::Poison, Kind::StopAll, Kind::PlatformFails] {
+            for kind in [Kind::Poison, Kind::StopAll, Kind::PlatformFails, Kind::CorruptFiles] {
                 impossible.push((kind, "TEST_BOTMESH_BINARY is not `poisonous`".to_owned()));
             }
         }
@@ -108,11 +111,14 @@ impl Nemesis {
         })
         .await;
         let demo = Demo::new(cluster.public().impatient(patience));
+        let bases = cluster.nodes.iter().map(|node| node.public_base()).collect();
+        let gallery = is_poisonous().then(|| Gallery::new(cluster.root(), bases));
         let nemesis = Self {
             cluster,
             links,
             chats: Vec::new(),
             platform,
+            gallery,
             demo,
             poisoned: 0,
             disk,
@@ -220,6 +226,10 @@ impl Nemesis {
                 let api = self.platform.as_ref().expect("it is no kind of this run without one");
                 platform::fail(api, node, lasts).await;
             }
+            Kind::ReplaceDisks => self.replace_disks(node).await,
+            Kind::CorruptFiles => self.corrupt_files(&[node, next][..=other]).await,
+            Kind::ThrottledJoin => self.throttled_join(node, lasts).await,
+            Kind::BackupAndRestore => self.back_up_and_restore(node).await,
         }
         let undone = Instant::now();
         self.all_serve().await;
@@ -309,7 +319,7 @@ impl Nemesis {
         self.links.heal();
     }
 
-    async fn wipe(&mut self, node: usize) {
+    pub(super) async fn wipe(&mut self, node: usize) {
         let (old, via) = (self.cluster.node_id(node).await, (node + 1) % 3);
         self.cluster.nodes[node].kill();
         std::fs::remove_dir_all(&self.cluster.nodes[node].dir).unwrap();
@@ -332,17 +342,9 @@ impl Nemesis {
         self.cluster.nodes[node].kill();
         std::fs::remove_dir_all(&self.cluster.nodes[node].dir).unwrap();
         self.join(node, via);
-        let until = Instant::now() + READY_AGAIN;
-        loop {
-            let seen = self.cluster.status(via).await.unwrap_or_default();
-            let members = seen["nodes"].as_array().cloned().unwrap_or_default();
-            let ghost = members.iter().any(|member| member["id"] == old);
-            if !ghost && members.len() == 3 && seen["failure_tolerance"] == 1 {
-                break;
-            }
-            assert!(Instant::now() < until, "n{} has not got its vote: {seen}", node + 1);
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        self.all_serve().await;
+        self.until_three_voters(via).await;
+        assert_ne!(self.cluster.node_id(node).await, old);
         self.cluster.nodes[next].kill();
         let mut chat = self.new_chat("lost-disk");
         chat.say(node, "still there?", "echo: still there?").await;
@@ -350,6 +352,25 @@ impl Nemesis {
         self.chats.push(chat);
         tokio::time::sleep(down).await;
         self.cluster.nodes[next].start(&[]);
+    }
+
+    /// Waits until a node reports that the three running nodes are the only members, and all vote.
+    pub(super) async fn until_three_voters(&self, via: usize) {
+        let until = Instant::now() + READY_AGAIN;
+        let mut ids = Vec::new();
+        for node in 0..3 {
+            ids.push(json!(self.cluster.node_id(node).await));
+        }
+        loop {
+            let seen = self.cluster.status(via).await.unwrap_or_default();
+            let members = seen["nodes"].as_array().cloned().unwrap_or_default();
+            let ghost = members.iter().any(|member| !ids.contains(&member["id"]));
+            if !ghost && members.len() == 3 && seen["failure_tolerance"] == 1 {
+                return;
+            }
+            assert!(Instant::now() < until, "a new node did not become a voter: {seen}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
     }
 
     /// The copy is refused, and the original goes on.
@@ -428,7 +449,7 @@ impl Nemesis {
         Chat::new(&self.demo, format!("{why}-{}", self.chats.len()), ANSWERED_AGAIN)
     }
 
-    fn join(&mut self, node: usize, via: usize) {
+    pub(super) fn join(&mut self, node: usize, via: usize) {
         let via = self.cluster.nodes[via].cluster.to_string();
         self.cluster.nodes[node].start(&["--join", &via]);
     }
@@ -459,15 +480,11 @@ fn copy_all(from: &Path, to: &Path) {
 }
 
 /// The program of the nodes: the demo bot, and a message that ends its process.
-fn program() -> PathBuf {
+pub(super) fn program() -> PathBuf {
     if let Some(named) = std::env::var_os("TEST_BOTMESH_BINARY") {
         return named.into();
     }
-    // target/<profile>/deps/nemesis-… → target/<profile>/examples/poisonous
-    let own = std::env::current_exe().unwrap();
-    let program = own.parent().unwrap().parent().unwrap().join("examples/poisonous");
-    assert!(program.exists(), "`cargo build --example poisonous` makes {}", program.display());
-    program
+    support::cluster::example("poisonous")
 }
 
 fn is_poisonous() -> bool {
