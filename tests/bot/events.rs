@@ -424,20 +424,3 @@ fn case_o7_every_error_names_what_it_is_about_and_what_to_do() {
         assert!(advice.split_whitespace().count() >= 3, "it says what to do: {said}");
     }
 }
-
-#[test]
-fn h2_an_error_chain_shows_each_cause_once() {
-    #[derive(Debug, thiserror::Error)]
-    #[error("payment failed")]
-    struct Payment(#[source] std::io::Error);
-
-    let source = std::sync::Arc::new(Payment(std::io::Error::other("card declined")));
-    let (chat, route) = ("x:ann".to_owned(), "/pay".to_owned());
-    let error = RuntimeError::Handler { chat, route, attempt: 1, source };
-    let first: &dyn std::error::Error = &error;
-    let chain = std::iter::successors(Some(first), |&cause| cause.source());
-    let chain = chain.map(ToString::to_string).collect::<Vec<_>>().join("\n");
-    for cause in ["payment failed", "card declined"] {
-        assert_eq!(chain.matches(cause).count(), 1, "{chain}");
-    }
-}

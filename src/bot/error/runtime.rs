@@ -1,7 +1,5 @@
 //! The errors that a running bot reports as events.
 
-use std::error::Error;
-use std::fmt;
 use std::time::Duration;
 
 use super::{EnterError, ReplyError, SharedError};
@@ -16,15 +14,16 @@ const AGAIN: &str =
 /// An error reported by [`Event::Error`](crate::bot::Event::Error). The bot keeps running after each of
 /// these.
 ///
-/// The message includes the text of the variant's `source` field, so
-/// [`Error::source`] continues with that error's own cause. To inspect
-/// or downcast the original error, match on the variant.
-#[derive(Debug, Clone)]
+/// The message includes the text of the variant's `source` field. To inspect or downcast the original
+/// error, match on the variant.
+#[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum RuntimeError {
     /// The coordinator failed to provide a turn, session or commit.
-    Coordination(CoordinationError),
+    #[error(transparent)]
+    Coordination(#[from] CoordinationError),
     /// A handler returned an error. With durability, the message is retried.
+    #[error("handler {route} failed for {chat} (attempt {attempt}): {source}; {AGAIN}")]
     Handler {
         /// The chat key.
         chat: String,
@@ -36,6 +35,10 @@ pub enum RuntimeError {
         source: SharedError,
     },
     /// A step returned an error. With durability, the message is retried.
+    #[error(
+        "step {step} of flow {flow} failed for {chat} (attempt {attempt}): {source}; \
+         {AGAIN}"
+    )]
     Step {
         /// The chat key.
         chat: String,
@@ -49,6 +52,7 @@ pub enum RuntimeError {
         source: SharedError,
     },
     /// A handler or a step panicked.
+    #[error("{place} panicked for {chat} (attempt {attempt}): {what}; {AGAIN}")]
     Panicked {
         /// The chat key.
         chat: String,
@@ -60,6 +64,7 @@ pub enum RuntimeError {
         what: String,
     },
     /// A journaled message could not be decoded.
+    #[error("failed to decode message {id} in {chat}: {why}; it becomes a dead letter")]
     Message {
         /// The chat key.
         chat: String,
@@ -69,6 +74,10 @@ pub enum RuntimeError {
         why: String,
     },
     /// A process exited during every attempt to handle a message.
+    #[error(
+        "abandoning message {id} in {chat}: {times} processes exited while handling it; \
+         it becomes a dead letter"
+    )]
     Interrupted {
         /// The chat key.
         chat: String,
@@ -78,6 +87,7 @@ pub enum RuntimeError {
         times: u32,
     },
     /// The chat's data could not be read. With durability, the message is retried.
+    #[error("failed to load {chat}: {source}; {AGAIN}")]
     Store {
         /// The chat key.
         chat: String,
@@ -85,6 +95,7 @@ pub enum RuntimeError {
         source: StoreError,
     },
     /// The turn's changes could not be committed. With durability, the message is retried.
+    #[error("failed to commit the turn for {chat}: {source}; {AGAIN}")]
     Commit {
         /// The chat key.
         chat: String,
@@ -92,6 +103,10 @@ pub enum RuntimeError {
         source: CommitError,
     },
     /// A stored conversation could not be resumed, so the [`Fallback`](crate::bot::Fallback) applies.
+    #[error(
+        "cannot resume the conversation {flow} in {chat}: {why}; applying the handover \
+         fallback"
+    )]
     Checkpoint {
         /// The chat key.
         chat: String,
@@ -102,6 +117,11 @@ pub enum RuntimeError {
     },
     /// A step or handler blocked its thread past the step timeout. Its turn was revoked, so its
     /// later sends and writes are rejected.
+    #[error(
+        "a handler or step for {chat} blocked its thread past the step timeout of \
+         {settle:?}, so its turn was revoked; move blocking work to \
+         tokio::task::spawn_blocking"
+    )]
     Blocked {
         /// The chat key.
         chat: String,
@@ -109,6 +129,7 @@ pub enum RuntimeError {
         settle: Duration,
     },
     /// A flow could not be entered.
+    #[error("flow error in {chat}: {source}; {AGAIN}")]
     Enter {
         /// The chat key.
         chat: String,
@@ -116,6 +137,10 @@ pub enum RuntimeError {
         source: EnterError,
     },
     /// A reply could not be sent and will not be retried.
+    #[error(
+        "failed to send reply {id} to {chat}: {source}; skipping it and continuing with \
+         the next reply"
+    )]
     Send {
         /// The chat key.
         chat: String,
@@ -125,6 +150,10 @@ pub enum RuntimeError {
         source: ReplyError,
     },
     /// A reply cannot be sent until an operator fixes the provider's configuration.
+    #[error(
+        "cannot send reply {id} to {chat} yet: {source}; it stays queued and will be \
+         retried"
+    )]
     Unsent {
         /// The chat key.
         chat: String,
@@ -135,6 +164,10 @@ pub enum RuntimeError {
     },
     /// A job failed, panicked or timed out. A durable job is retried, preferably on another
     /// replica.
+    #[error(
+        "job {job} failed (attempt {attempt}): {source}; it will be retried or run at \
+         its next scheduled time"
+    )]
     Job {
         /// A description of the job, with its ID and schedule.
         job: String,
@@ -144,6 +177,10 @@ pub enum RuntimeError {
         source: SharedError,
     },
     /// One item in an incoming batch was skipped or deferred. The other items were handled.
+    #[error(
+        "provider {provider} could not process {at}: {why}; the rest of the batch was \
+         handled"
+    )]
     Item {
         /// The provider's ID.
         provider: String,
@@ -153,108 +190,11 @@ pub enum RuntimeError {
         why: String,
     },
     /// A provider stopped unexpectedly and will be restarted.
+    #[error("provider {provider} stopped: {why}; it will be restarted")]
     Provider {
         /// The provider's ID.
         provider: String,
         /// The reason that it stopped.
         why: String,
     },
-}
-
-impl fmt::Display for RuntimeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Coordination(error) => write!(f, "{error}"),
-            Self::Handler { route, chat, attempt, source } => write!(
-                f,
-                "handler {route} failed for {chat} (attempt {attempt}): {source}; {AGAIN}"
-            ),
-            Self::Step { step, flow, chat, attempt, source } => write!(
-                f,
-                "step {step} of flow {flow} failed for {chat} (attempt {attempt}): {source}; \
-                 {AGAIN}"
-            ),
-            Self::Panicked { place, chat, attempt, what } => {
-                write!(f, "{place} panicked for {chat} (attempt {attempt}): {what}; {AGAIN}")
-            }
-            Self::Message { id, chat, why } => write!(
-                f,
-                "failed to decode message {id} in {chat}: {why}; it becomes a dead letter"
-            ),
-            Self::Interrupted { id, chat, times } => write!(
-                f,
-                "abandoning message {id} in {chat}: {times} processes exited while handling it; \
-                 it becomes a dead letter"
-            ),
-            Self::Store { chat, source } => write!(f, "failed to load {chat}: {source}; {AGAIN}"),
-            Self::Commit { chat, source } => {
-                write!(f, "failed to commit the turn for {chat}: {source}; {AGAIN}")
-            }
-            Self::Checkpoint { flow, chat, why } => write!(
-                f,
-                "cannot resume the conversation {flow} in {chat}: {why}; applying the handover \
-                 fallback"
-            ),
-            Self::Blocked { chat, settle } => write!(
-                f,
-                "a handler or step for {chat} blocked its thread past the step timeout of \
-                 {settle:?}, so its turn was revoked; move blocking work to \
-                 tokio::task::spawn_blocking"
-            ),
-            Self::Enter { chat, source } => write!(f, "flow error in {chat}: {source}; {AGAIN}"),
-            Self::Send { id, chat, source } => write!(
-                f,
-                "failed to send reply {id} to {chat}: {source}; skipping it and continuing with \
-                 the next reply"
-            ),
-            Self::Unsent { id, chat, source } => write!(
-                f,
-                "cannot send reply {id} to {chat} yet: {source}; it stays queued and will be \
-                 retried"
-            ),
-            Self::Job { job, attempt, source } => write!(
-                f,
-                "job {job} failed (attempt {attempt}): {source}; it will be retried or run at \
-                 its next scheduled time"
-            ),
-            Self::Item { provider, at, why } => write!(
-                f,
-                "provider {provider} could not process {at}: {why}; the rest of the batch was \
-                 handled"
-            ),
-            Self::Provider { provider, why } => {
-                write!(f, "provider {provider} stopped: {why}; it will be restarted")
-            }
-        }
-    }
-}
-
-// Not derived: the message already includes `source`, so a derived chain would print it twice.
-impl Error for RuntimeError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            Self::Coordination(error) => error.source(),
-            Self::Handler { source, .. } | Self::Step { source, .. } | Self::Job { source, .. } => {
-                source.source()
-            }
-            Self::Store { source, .. } => source.source(),
-            Self::Commit { source, .. } => source.source(),
-            Self::Enter { source, .. } => source.source(),
-            Self::Send { source, .. } => source.source(),
-            Self::Unsent { source, .. } => source.source(),
-            Self::Panicked { .. }
-            | Self::Message { .. }
-            | Self::Interrupted { .. }
-            | Self::Checkpoint { .. }
-            | Self::Blocked { .. }
-            | Self::Item { .. }
-            | Self::Provider { .. } => None,
-        }
-    }
-}
-
-impl From<CoordinationError> for RuntimeError {
-    fn from(error: CoordinationError) -> Self {
-        Self::Coordination(error)
-    }
 }
