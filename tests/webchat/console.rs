@@ -87,15 +87,16 @@ async fn l2_the_console_shows_a_group_and_kills_a_node_on_demand() {
     }
     shows(&page, "#chats", "demo:busy").await;
     shows(&page, "#work", "messages/s in the last minute").await;
+    // The screenshot in the README.
+    page.set_window_size(1_240, 760).await.unwrap();
+    let picture = page.screenshot().await.unwrap();
+    std::fs::write(concat!(env!("CARGO_TARGET_TMPDIR"), "/console.png"), picture).unwrap();
     let kill = page.find(Locator::Css("button[aria-label='Kill n3']")).await.unwrap();
     kill.click().await.unwrap();
     cluster.nodes[2].wait_ended(PATIENCE).await;
     shows(&page, "#events", "n3 is unreachable").await;
     shows(&page, "#nodes", "unreachable").await;
-    // The picture of the manual.
-    page.set_window_size(1_240, 760).await.unwrap();
-    let picture = page.screenshot().await.unwrap();
-    std::fs::write(concat!(env!("CARGO_TARGET_TMPDIR"), "/console.png"), picture).unwrap();
+    shows(&page, "#state", "tolerates 0 more failures").await;
     cluster.restart(2).await;
     shows(&page, "#events", "n3 is up").await;
     // On a phone the page is no wider than the screen.
