@@ -46,7 +46,7 @@ pub(crate) async fn off_thread<T: Send + 'static>(
     // All work has one type here, so tokio's machinery is compiled once.
     let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(|| Box::new(work()));
     let done = tokio::task::spawn_blocking(work).await?;
-    Ok(*done.downcast().expect("it is what `work` returned"))
+    Ok(*done.downcast().expect("the value has the return type of `work`"))
 }
 
 /// Whether there may be other threads than this one.

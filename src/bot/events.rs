@@ -66,14 +66,14 @@ pub enum Event {
     SendUnknown {
         /// The chat key.
         key: String,
-        /// The reply's ID.
+        /// The reply's id.
         id: String,
     },
     /// A reply was abandoned because the outcome of every attempt to send it was unknown.
     SendGivenUp {
         /// The chat key.
         key: String,
-        /// The reply's ID.
+        /// The reply's id.
         id: String,
         /// The number of attempts.
         tries: u32,
@@ -84,7 +84,7 @@ pub enum Event {
     Undelivered {
         /// The chat key.
         key: String,
-        /// The reply's ID.
+        /// The reply's id.
         id: String,
         /// The error from the last attempt.
         why: String,
@@ -96,10 +96,10 @@ pub enum Event {
         /// The ticket to pass to
         /// [`StoreExt::retry_dead_letter`](crate::store::StoreExt::retry_dead_letter).
         ticket: TicketId,
-        /// The message's ID.
+        /// The message's id.
         id: String,
     },
-    /// Another live process uses this replica's ID.
+    /// Another live process uses this replica's id.
     ReplicaIdShared {
         /// The other process's session.
         other: Incarnation,
@@ -107,7 +107,7 @@ pub enum Event {
     /// An occurrence of a job was abandoned after its last attempt. Later occurrences run as
     /// scheduled.
     JobGivenUp {
-        /// The job's ID.
+        /// The job's id.
         id: String,
         /// The scheduled time, in milliseconds since the Unix epoch.
         due_ms: u64,
@@ -122,13 +122,13 @@ pub enum Event {
         /// The flow's name.
         flow: String,
     },
-    /// The platform reported that a reply was sent, delivered or read. One replica reports each
-    /// status once, and never after a later status.
+    /// The platform reported that a reply was sent, delivered or read. Each status is reported
+    /// once, by one replica, and statuses never go backward.
     Receipt {
         /// The reply and its new status.
         receipt: Receipt,
     },
-    /// A provider reported that a chat's ID changed.
+    /// A provider reported that a chat's id changed.
     ChatMoved {
         /// The chat's old key.
         from: ChatKey,
@@ -211,7 +211,7 @@ fn trace(event: &Event) {
             tracing::error!(key = %shown(key), %ticket, %id, "message dead-lettered");
         }
         Event::ReplicaIdShared { other } => {
-            tracing::error!(%other, "another live process uses this replica ID; give each replica a unique ID");
+            tracing::error!(%other, "another live process uses this replica id; give each replica a unique id");
         }
         Event::JobGivenUp { id, due_ms, attempts } => {
             tracing::error!(job = %id, due_ms, attempts, "job occurrence abandoned after its last attempt");
@@ -224,7 +224,7 @@ fn trace(event: &Event) {
         ),
         Event::ChatMoved { from, to } => {
             let (from, to) = (shown(&from.to_string()), shown(&to.to_string()));
-            tracing::info!(%from, %to, "chat ID changed");
+            tracing::info!(%from, %to, "chat id changed");
         }
         Event::Error { key: Some(key), error } => {
             let error = id_of(&error.to_string(), key);
@@ -274,8 +274,8 @@ pub enum Interruption {
     Changed,
     /// The stored state could not be deserialized or migrated.
     Undecodable,
-    /// The conversation was not stored, because it is a single function or a flow that is neither
-    /// persistent nor forwarded.
+    /// The conversation was not stored, because it was created from a single function or its flow
+    /// is neither persistent nor forwarded.
     NotForwarded,
     /// The conversation's state could not be serialized.
     Unserialisable,
@@ -284,8 +284,8 @@ pub enum Interruption {
 /// The result of taking over a conversation from another replica or from before a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum HandoverOutcome {
-    /// The conversation resumed at its question, or with its stored answer. No question was
-    /// repeated.
+    /// The conversation resumed at its pending question, or continued with the stored answer. No
+    /// question was repeated.
     Continued,
     /// The current step ran again from its start.
     Restarted,

@@ -105,7 +105,7 @@ impl BotHandle {
     /// Like [`post`](Self::post), but with an idempotency key: repeated calls with the same `key`
     /// and chat post one message.
     ///
-    /// Keys are retained as long as message IDs, which is one week by default.
+    /// Keys are retained as long as message ids, which is one week by default.
     #[doc(alias("idempotency", "idempotent"))]
     pub async fn post_once(
         &self,
@@ -131,6 +131,11 @@ impl BotHandle {
     ///
     /// If the chat is already in a conversation, that conversation continues and the bot emits
     /// [`NotEntered`](super::events::Event::NotEntered).
+    ///
+    /// # Errors
+    ///
+    /// Fails if the flow is not registered, durability is off, the chat key is invalid or the write
+    /// fails. See [`EnterError`] for all causes.
     pub async fn enter<S: State>(
         &self,
         chat: &ChatKey,

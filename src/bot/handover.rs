@@ -19,12 +19,12 @@ use super::events::Interruption;
 /// Whether flows that are not [persistent](crate::Flow::persistent) are also checkpointed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Flows {
-    /// They are not checkpointed, and exist only in the memory of the replica that runs them. This
-    /// is the default.
+    /// Non-persistent flows are not checkpointed, and exist only in the memory of the replica that
+    /// runs them. This is the default.
     #[default]
     Keep,
-    /// They are checkpointed for [`Handover::ttl`] if their state can be serialized. Upgrade every
-    /// replica before you enable this.
+    /// Non-persistent flows are checkpointed for [`Handover::ttl`] if their state can be
+    /// serialized. Upgrade every replica before you enable this option.
     Forward,
 }
 

@@ -8,7 +8,7 @@ use super::error::Result;
 /// The result of a hook. Return [`Pass::Continue`] or [`Pass::Stop`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pass {
-    /// Passes the message on. Prefer the equivalent [`Pass::Continue`].
+    /// Continues processing the message. Prefer the equivalent [`Pass::Continue`].
     On,
     /// Stops processing the message. A conversation that is waiting for an answer keeps waiting.
     Stop,

@@ -32,7 +32,7 @@ const FAMILIES: [(&str, Option<&str>, &str); 11] = [
     ("handovers", Some("outcome"), "Conversation handovers between replicas, by outcome"),
     ("jobs_given_up", None, "Job occurrences abandoned after their last attempt"),
     ("lease_lost", Some("reason"), "Leases lost, by reason"),
-    ("replica_id_shared", None, "Other live processes detected with this replica's ID"),
+    ("replica_id_shared", None, "Other live processes detected with this replica's id"),
     ("sends_given_up", None, "Replies abandoned after repeated sends with an unknown outcome"),
     ("sends_unknown", None, "Sends with an unknown delivery outcome"),
     ("undelivered", None, "Replies stored because they could not be delivered"),

@@ -16,9 +16,9 @@ pub enum Durability {
 /// [`Event::SendUnknown`](super::Event::SendUnknown) with either setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnUnknown {
-    /// Sends the reply again with the same ID (at-least-once delivery). This is the default.
+    /// Sends the reply again with the same id (at-least-once delivery). This is the default.
     ///
-    /// Platforms that deduplicate by ID show the reply once. Retries use exponential backoff. After
+    /// Platforms that deduplicate by id show the reply once. Retries use exponential backoff. After
     /// 24 attempts or four hours, the bot emits [`Event::SendGivenUp`](super::Event::SendGivenUp)
     /// and continues with the chat's next reply.
     #[default]

@@ -52,7 +52,7 @@ pub enum Route {
     Regex(String),
     /// Matches messages with this kind of content, such as a photo or a location.
     Kind(Kind),
-    /// Matches a tap on the button or list row with this ID.
+    /// Matches a tap on the button or list row with this id.
     Choice(String),
     /// Matches a user's first message to the bot.
     FirstContact,
@@ -113,7 +113,7 @@ impl Route {
         Self::Kind(kind)
     }
 
-    /// Matches a tap on the button or list row with this ID.
+    /// Matches a tap on the button or list row with this id.
     #[doc(alias = "callback")]
     pub fn choice(id: impl Into<String>) -> Self {
         Self::Choice(id.into())

@@ -18,10 +18,10 @@ pub enum ContentError {
         /// The kind of item that lacks a title.
         kind: Kind,
     },
-    /// Two choices in one message have the same ID.
-    #[error("two choices in one message have the ID {id:?}; give each a unique ID")]
+    /// Two choices in one message have the same id.
+    #[error("two choices in one message have the id {id:?}; give each a unique id")]
     SameId {
-        /// The duplicate ID.
+        /// The duplicate id.
         id: String,
     },
     /// The message has more choices than the platform allows.

@@ -76,7 +76,7 @@ fn check(content: &Content, platform: &Platform) -> Result<(), ContentError> {
         return Err(ContentError::Untitled { kind });
     }
     if let Some(id) = ids.iter().find(|id| id.len() > ID_BYTES_MAX) {
-        let (what, given) = ("a choice's ID", id.len());
+        let (what, given) = ("a choice's id", id.len());
         let (max, unit) = (ID_BYTES_MAX, Unit::Bytes);
         return Err(ContentError::TooLong { platform: name(), what, given, max, unit });
     }
@@ -470,7 +470,7 @@ mod tests {
                 text.clone().buttons((0..11).map(|n| n.to_string())),
                 "buttons: 11, but Phone allows 10",
             ),
-            (text.clone().buttons(["a", "a"]), r#"have the ID "a""#),
+            (text.clone().buttons(["a", "a"]), r#"have the id "a""#),
             (text.clone().buttons([Button::new("x".repeat(65), "a")]), "a choice's ID is 65"),
             (text.clone().link("here", "shop"), "scheme is missing"),
             (text.clone().link("", "https://a.example"), "empty title in links"),

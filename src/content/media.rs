@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::platform::Kind;
 
-/// The way in which a platform displays an attachment.
+/// How a platform displays an attachment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
@@ -131,12 +131,12 @@ impl<const N: usize> From<&'static [u8; N]> for Source {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Media {
-    /// The way in which the attachment is displayed.
+    /// How the attachment is displayed.
     pub kind: MediaKind,
     /// The attachment's public URL, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
-    /// The platform's ID for the file, if it is already uploaded.
+    /// The platform's id for the file, if it is already uploaded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// The file's name.
@@ -176,7 +176,7 @@ impl Media {
     }
 
     /// Returns the contents for a provider to upload, or `None` if the attachment is a URL or a
-    /// platform file ID.
+    /// platform file id.
     pub fn bytes(&self) -> Option<&Bytes> {
         match &self.local {
             Some(Source::Bytes(bytes)) => Some(bytes),

@@ -170,18 +170,18 @@ impl fmt::Display for Kind {
     }
 }
 
-/// The way in which a platform displays a kind of content.
+/// How a platform displays a kind of content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Support {
-    /// The platform supports it directly.
+    /// The platform supports the content natively.
     Native,
     /// A list is displayed as one button per row.
     AsButtons,
-    /// It is converted to text: choices become a numbered list, and files and locations become
-    /// links.
+    /// The content is converted to text: choices become a numbered list, and files and locations
+    /// become links.
     AsText,
-    /// It is omitted, and the rest of the message is sent.
+    /// The content is omitted, and the rest of the message is sent.
     LeftOut,
 }
 
@@ -250,8 +250,8 @@ impl Platform {
         }
     }
 
-    /// Describes a program that receives every kind of [`Content`](super::Content) as JSON and
-    /// renders it itself.
+    /// Describes a client application that receives every kind of [`Content`](super::Content) as
+    /// JSON and renders it itself.
     pub fn program(name: impl Into<String>) -> Self {
         let native = Kind::ALL.to_vec();
         let (buttons, rows) = ((NUMBERED_MAX, None), (NUMBERED_MAX, None));
@@ -281,22 +281,22 @@ impl Platform {
         self
     }
 
-    /// Sets the maximum text length of a message with buttons or a list. Any excess at the start of
-    /// the text is sent first, as separate messages.
+    /// Sets the maximum text length of a message with buttons or a list. If the text is longer, its
+    /// beginning is sent first, as separate messages.
     #[must_use]
     pub fn text_with_buttons_max(mut self, max: usize, unit: Unit) -> Self {
         self.pressed = Some(Bound::new(max, unit));
         self
     }
 
-    /// Declares kinds of content that the platform supports directly.
+    /// Declares the kinds of content that the platform supports natively.
     #[must_use]
     pub fn native(mut self, kinds: &[Kind]) -> Self {
         self.native.extend(kinds);
         self
     }
 
-    /// Declares kinds of media that cannot have a caption.
+    /// Declares the kinds of media that cannot have a caption.
     #[must_use]
     pub fn without_caption(mut self, kinds: &[Kind]) -> Self {
         self.without_caption.extend(kinds);
@@ -325,7 +325,7 @@ impl Platform {
         self
     }
 
-    /// Declares support for up to `max` buttons with titles within the limit `title`. Buttons with
+    /// Declares support for up to `max` buttons whose titles fit within `title`. Buttons with
     /// longer titles become a numbered list.
     #[must_use]
     pub fn buttons(mut self, max: usize, title: Bound) -> Self {
@@ -335,8 +335,8 @@ impl Platform {
         self
     }
 
-    /// Declares support for lists of up to `max` rows in total, with titles within the limit
-    /// `title`. Choices that do not fit as buttons become a list.
+    /// Declares support for lists of up to `max` rows in total, whose titles fit within `title`.
+    /// Choices that do not fit as buttons become a list.
     #[must_use]
     pub fn rows(mut self, max: usize, title: Bound) -> Self {
         self.native.push(Kind::List);

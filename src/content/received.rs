@@ -26,7 +26,7 @@ pub enum Received {
     Location(Location),
     /// A contact's name and phone number.
     Contact(Contact),
-    /// A tap on a button or list row. The message's text is the title, or the ID on Telegram and
+    /// A tap on a button or list row. The message's text is the title, or the id on Telegram and
     /// Discord.
     Choice(Choice),
     /// Any other content. See the message's `kind` and `extra` fields for details.
@@ -41,7 +41,7 @@ pub enum Received {
 pub struct File {
     /// The kind of attachment.
     pub kind: MediaKind,
-    /// The platform's file ID or URL, which the provider uses to download the file.
+    /// The platform's file id or URL, which the provider uses to download the file.
     pub id: String,
     /// The MIME type, such as `image/png`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -58,7 +58,7 @@ pub struct File {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Choice {
-    /// The ID of the button or row.
+    /// The id of the button or row.
     pub id: String,
     /// The title of the button or row.
     #[serde(default)]
@@ -66,14 +66,14 @@ pub struct Choice {
 }
 
 impl File {
-    /// Creates an attachment with the ID or URL from which it can be downloaded.
+    /// Creates an attachment with the id or URL from which it can be downloaded.
     pub fn new(kind: MediaKind, id: impl Into<String>) -> Self {
         Self { kind, id: id.into(), mime: None, size: None, name: None }
     }
 }
 
 impl Choice {
-    /// Creates a choice from the ID and title of the selected button or row.
+    /// Creates a choice from the id and title of the selected button or row.
     pub fn new(id: impl Into<String>, title: impl Into<String>) -> Self {
         Self { id: id.into(), title: title.into() }
     }

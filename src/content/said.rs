@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 use super::media::{Media, MediaKind, Source};
 use super::run::Run;
 
-/// The maximum length of a button or row ID in bytes, which is Telegram's limit.
+/// The maximum length of a button or row id in bytes, which is Telegram's limit.
 pub const ID_BYTES_MAX: usize = 64;
 
 /// The content of an outgoing message. See the [module documentation](crate::content) for examples.
@@ -37,7 +37,7 @@ pub struct Content {
     /// A message template approved by the platform.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template: Option<Template>,
-    /// The platform's ID of the message being replied to.
+    /// The platform's id of the message being replied to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quote: Option<String>,
     /// A raw, platform-specific JSON payload.
@@ -108,7 +108,7 @@ pub struct Contact {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Button {
-    /// The ID that the bot receives when the user taps the button. Unused for links.
+    /// The id that the bot receives when the user taps the button. Unused for links.
     pub id: String,
     /// The button's label.
     pub title: String,
@@ -142,7 +142,7 @@ pub struct Section {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Row {
-    /// The ID that the bot receives when the user selects the row.
+    /// The id that the bot receives when the user selects the row.
     pub id: String,
     /// The row's label.
     pub title: String,
@@ -232,7 +232,7 @@ impl Content {
     }
 
     /// Creates an attachment from a file that the platform already stores, such as a Telegram
-    /// `file_id` or a Meta media ID.
+    /// `file_id` or a Meta media id.
     #[doc(alias = "known")]
     pub fn from_file_id(kind: MediaKind, id: impl Into<String>) -> Self {
         Self { media: Some(Media::known(kind, id.into())), ..Self::default() }
@@ -333,7 +333,7 @@ impl Content {
         self
     }
 
-    /// Sends the message as a reply to the message with this platform ID.
+    /// Sends the message as a reply to the message with this platform id.
     #[doc(alias = "reply_to")]
     #[must_use]
     pub fn quoting(mut self, message: impl Into<String>) -> Self {
@@ -415,7 +415,7 @@ impl Content {
         }
     }
 
-    /// Returns the ID and title of each button and list row, in order, excluding link buttons.
+    /// Returns the id and title of each button and list row, in order, excluding link buttons.
     pub fn choices(&self) -> Vec<(&str, &str)> {
         let buttons = self.buttons.iter().filter(|button| button.url.is_none());
         let buttons = buttons.map(|button| (button.id.as_str(), button.title.as_str()));
@@ -440,7 +440,7 @@ impl Button {
 }
 
 impl<T: Into<String>> From<T> for Button {
-    /// Uses the title as the ID, or a hash of the title if it is too long.
+    /// Uses the title as the id, or a hash of the title if it is too long.
     fn from(title: T) -> Self {
         let title = title.into();
         Self { id: id_of(&title), title, url: None }
@@ -469,7 +469,7 @@ impl Row {
 }
 
 impl<T: Into<String>> From<T> for Row {
-    /// Uses the title as the ID, or a hash of the title if it is too long.
+    /// Uses the title as the id, or a hash of the title if it is too long.
     fn from(title: T) -> Self {
         let title = title.into();
         Self { id: id_of(&title), title, description: None }

@@ -3,7 +3,7 @@
 use icu_normalizer::DecomposingNormalizerBorrowed;
 
 /// Normalizes text for comparison by removing case, accents, extra whitespace and surrounding
-/// punctuation. Text that contains only punctuation keeps it.
+/// punctuation. If the text contains only punctuation, the punctuation is preserved.
 #[doc(alias = "normalize")]
 pub fn simplified(text: &str) -> String {
     let nfkd = DecomposingNormalizerBorrowed::new_nfkd();

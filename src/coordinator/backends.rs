@@ -30,7 +30,7 @@ pub type RemoteCoordinator = GroupCoordinator;
 pub struct MemoryCoordinator(GroupCoordinator);
 
 impl MemoryCoordinator {
-    /// Creates a coordinator with the given replica ID, the default namespace and the default
+    /// Creates a coordinator with the given replica id, the default namespace and the default
     /// lease.
     pub fn new(hub: &MemoryHub, replica_id: impl Into<String>) -> Self {
         let options = CoordinatorOptions {
@@ -57,7 +57,7 @@ impl MemoryHub {
     /// Returns the default namespace, `bot`.
     pub fn default_prefix() -> Prefix {
         let prefix: Result<Prefix, NameError> = Prefix::new("bot");
-        prefix.expect("a name of three letters")
+        prefix.expect("the default namespace is valid")
     }
 }
 

@@ -140,7 +140,7 @@ pub async fn b1_turns_go_in_the_order_of_tickets(rig: Rig) {
     }
     assert!(
         tickets.is_sorted_by(|(_, a), (_, b)| a.id() < b.id()),
-        "ticket IDs must increase in queue order"
+        "ticket ids must increase in queue order"
     );
     let granted = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let mut waiters = tokio::task::JoinSet::new();
@@ -174,7 +174,7 @@ pub async fn b1_a_chat_has_one_holder_at_a_time(rig: Rig) {
                 let turn = turn(&*replica, &key).await;
                 assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two replicas hold {key}");
                 let before = fence.swap(turn.fence().0, Ordering::SeqCst);
-                assert!(before < turn.fence().0, "fences grow");
+                assert!(before < turn.fence().0, "fencing tokens must increase");
                 tokio::task::yield_now().await;
                 turn.check().unwrap();
                 inside.fetch_sub(1, Ordering::SeqCst);
@@ -223,7 +223,7 @@ pub async fn b4_waiting_in_vain_names_the_holder(rig: Rig) {
         Err(fault @ CoordinationError::Unavailable { .. }) => {
             let said = fault.to_string();
             let CoordinationError::Unavailable { key: named, holder, fence, .. } = fault else {
-                unreachable!("matched above")
+                unreachable!("the variant was matched above")
             };
             assert_eq!(named, key.to_string());
             assert_eq!((holder, fence), (Some(held.incarnation()), Some(held.fence())));
@@ -250,13 +250,14 @@ pub async fn c2_a_grant_names_the_holder_before(rig: Rig) {
 /// Checks that only one replica holds a leader lease until it is released.
 pub async fn f3_a_lead_has_one_holder(rig: Rig) {
     let name = chat("job").to_string();
-    let first = rig.replica(0).try_lead(&name).await.unwrap().expect("it is free");
+    let first = rig.replica(0).try_lead(&name).await.unwrap().expect("the lease must be free");
     for replica in &rig.replicas {
-        assert!(replica.try_lead(&name).await.unwrap().is_none(), "it is held");
+        assert!(replica.try_lead(&name).await.unwrap().is_none(), "the lease must be exclusive");
     }
     let fence = first.fence();
     first.release().await.unwrap();
-    let second = rig.replica(1).try_lead(&name).await.unwrap().expect("it is free again");
+    let second =
+        rig.replica(1).try_lead(&name).await.unwrap().expect("a released lease must be available");
     assert!(second.fence() > fence);
     // A chat of the same name is another thing.
     let _turn = turn(rig.replica(0), &name.parse().unwrap()).await;
@@ -266,7 +267,7 @@ pub async fn f3_a_lead_has_one_holder(rig: Rig) {
 /// queue.
 pub async fn f3_a_campaign_gets_the_lead_when_it_is_free(rig: Rig) {
     let name = chat("job").to_string();
-    let first = rig.replica(0).try_lead(&name).await.unwrap().expect("it is free");
+    let first = rig.replica(0).try_lead(&name).await.unwrap().expect("the lease must be free");
     let (replica, named) = (rig.replicas[1].clone(), name.clone());
     let given_up = tokio::spawn(async move { replica.campaign(&named).await.map(|_| ()) });
     tokio::task::yield_now().await;
@@ -292,7 +293,7 @@ pub async fn h1_a_revoked_turn_no_longer_acts(rig: Rig) {
     let lost = first.lost();
     first.revoke(LostReason::Settled);
     first.revoke(LostReason::Superseded);
-    assert_eq!(first.check(), Err(LostReason::Settled), "the first reason stays");
+    assert_eq!(first.check(), Err(LostReason::Settled), "the first reason must be retained");
     assert_eq!(timeout(PATIENCE, lost).await.unwrap(), LostReason::Settled);
     drop(first);
     turn(rig.replica(0), &key).await.check().unwrap();
@@ -318,7 +319,7 @@ fn tickets(admissions: &[Admission]) -> Vec<TicketId> {
 
 async fn journaled(replica: &dyn Coordinator) -> JournaledTurn {
     let next = timeout(PATIENCE, replica.next_journaled()).await;
-    next.expect("an admitted message must get a turn").expect("the replica is open")
+    next.expect("an admitted message must get a turn").expect("the replica must be open")
 }
 
 async fn done(store: &dyn Store, turn: &Turn) {
@@ -342,7 +343,10 @@ pub async fn b9_admitted_messages_come_out_once_and_in_order(rig: Rig) {
     for _ in 0..30 {
         let JournaledTurn { turn, record } = journaled(replica).await;
         assert_eq!(record.chat, turn.key().to_string());
-        let nth = keys.iter().position(|key| key == turn.key()).expect("one of the chats");
+        let nth = keys
+            .iter()
+            .position(|key| key == turn.key())
+            .expect("the turn must belong to an admitted chat");
         seen[nth].push(turn.ticket());
         done(store, &turn).await;
     }
@@ -354,7 +358,7 @@ pub async fn b9_admitted_messages_come_out_once_and_in_order(rig: Rig) {
 pub async fn a7_closing_passes_everything_on_at_once(rig: Rig) {
     let (key, name) = (chat("closing"), chat("job").to_string());
     let held = turn(rig.replica(0), &key).await;
-    let lead = rig.replica(0).try_lead(&name).await.unwrap().expect("it is free");
+    let lead = rig.replica(0).try_lead(&name).await.unwrap().expect("the lease must be free");
     let queued = rig.replica(0).take_ticket(&key).await.unwrap();
     let mut next = rig.replica(1).take_ticket(&key).await.unwrap();
     let lost = held.lost();
@@ -379,7 +383,7 @@ pub async fn e2_what_a_dead_replica_held_passes_on(rig: Rig) {
     let held = turn(rig.replica(0), &key).await;
     let _queued = rig.replica(0).take_ticket(&key).await.unwrap();
     let mut next = rig.replica(1).take_ticket(&key).await.unwrap();
-    let lead = rig.replica(0).try_lead(&name).await.unwrap().expect("it is free");
+    let lead = rig.replica(0).try_lead(&name).await.unwrap().expect("the lease must be free");
     let other = chat("adopted");
     let mut admitted = Vec::new();
     if rig.journal().is_some() {
@@ -392,7 +396,7 @@ pub async fn e2_what_a_dead_replica_held_passes_on(rig: Rig) {
     assert_eq!(lead.check(), Err(LostReason::Expired));
     let next = wait(rig.replica(1), &mut next).await;
     assert!(next.fence() > held.fence());
-    assert_eq!(next.previous_holder(), Some(dead), "its queued ticket was skipped");
+    assert_eq!(next.previous_holder(), Some(dead), "the killed replica's ticket must be skipped");
     let lead = timeout(PATIENCE, rig.replica(1).campaign(&name)).await.unwrap().unwrap();
     lead.check().unwrap();
     let Some(store) = rig.journal() else { return };

@@ -139,7 +139,7 @@ async fn open(shared: &Arc<CoordinatorState>) -> Opened {
     tokio::select! {
         biased;
         opened = attempts => opened,
-        () = report => unreachable!("it reports for ever"),
+        () = report => unreachable!("the reporting loop never ends"),
     }
 }
 

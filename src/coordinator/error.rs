@@ -9,7 +9,7 @@ pub enum LostReason {
     Expired,
     /// A newer holder took over, or wrote newer data.
     Superseded,
-    /// The holder released it voluntarily.
+    /// The holder released the lease voluntarily.
     SteppedDown,
     /// A step exceeded the [step timeout](crate::bot::Coordination::step_timeout).
     Settled,
@@ -35,7 +35,7 @@ pub enum CoordinationError {
         cause: UnavailableCause,
         /// The chat key or the name of the leader lease, if any.
         key: String,
-        /// The session that holds it or is first in its queue, if known.
+        /// The session that holds the lease or is first in its queue, if known.
         holder: Option<Incarnation>,
         /// The holder's fencing token, if known.
         fence: Option<Fence>,
@@ -92,17 +92,17 @@ impl CoordinationError {
 pub enum CoordinatorEvent {
     /// A session was opened.
     Opened {
-        /// The session's ID.
+        /// The session's id.
         incarnation: Incarnation,
     },
     /// The session ended, so all its turns and leader leases are lost.
     Lost {
-        /// The session's ID.
+        /// The session's id.
         incarnation: Incarnation,
         /// The reason that the session ended.
         reason: LostReason,
     },
-    /// Another live process uses this replica's ID.
+    /// Another live process uses this replica's id.
     ///
     /// This is detected when the older of two sessions is renewed after the newer one has opened.
     /// Sessions left behind by this process do not count.
@@ -130,7 +130,7 @@ pub enum CoordinatorEvent {
         chat: String,
         /// The message's ticket.
         ticket: TicketId,
-        /// The message's ID.
+        /// The message's id.
         id: String,
     },
 }

@@ -21,7 +21,7 @@ use crate::machine::{Admission, Admit, Command, Interruptions, QueueKind, Reply}
 use crate::task;
 use crate::types::{ChatKey, Incarnation, Prefix, ReplicaId, RowKey, TicketId};
 
-/// A [`Coordinator`] backed by a cluster. Cheap to clone; all clones are the same replica.
+/// A [`Coordinator`] backed by a cluster. Cheap to clone; all clones refer to the same replica.
 ///
 /// If you drop the last clone without calling [`Coordinator::close`], the session stays open until
 /// its lease expires.

@@ -70,7 +70,7 @@ macro_rules! guard {
                 &self.key
             }
 
-            /// Returns the ID of the ticket for which this lease was granted.
+            /// Returns the id of the ticket for which this lease was granted.
             pub fn ticket(&self) -> TicketId {
                 self.ticket
             }
@@ -90,8 +90,8 @@ macro_rules! guard {
                 self.lease.incarnation()
             }
 
-            /// Returns the session that held this lease before. Unless that is the current session,
-            /// treat any data cached in memory as stale.
+            /// Returns the session that previously held this lease. Unless it is the current
+            /// session, treat any data cached in memory as stale.
             pub fn previous_holder(&self) -> Option<Incarnation> {
                 self.previous
             }
@@ -294,9 +294,10 @@ impl Lead {
     }
 }
 
-/// A position in a chat's queue. Dropping it before its turn is granted leaves the queue.
+/// A position in a chat's queue. Dropping the ticket before its turn is granted removes it from the
+/// queue.
 #[derive(Debug)]
-#[must_use = "dropping the ticket leaves the queue"]
+#[must_use = "dropping the ticket removes it from the queue"]
 pub struct Ticket {
     key: ChatKey,
     place: QueuePosition,
@@ -312,7 +313,7 @@ impl Ticket {
         &self.key
     }
 
-    /// Returns the ticket's ID.
+    /// Returns the ticket's id.
     pub fn id(&self) -> TicketId {
         self.place.ticket()
     }

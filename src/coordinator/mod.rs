@@ -86,10 +86,10 @@ pub trait Coordinator: Send + Sync + 'static {
     /// Returns the namespace that this coordinator is scoped to.
     fn prefix(&self) -> &Prefix;
 
-    /// Returns this replica's ID.
+    /// Returns this replica's id.
     fn replica(&self) -> &ReplicaId;
 
-    /// Returns the current session's ID, or `None` while closed or between sessions.
+    /// Returns the current session's id, or `None` while closed or between sessions.
     fn incarnation(&self) -> Option<Incarnation>;
 
     /// Returns the deadline by which actions under `session` must finish, or `None` if it is no
@@ -106,8 +106,9 @@ pub trait Coordinator: Send + Sync + 'static {
     /// Releases all leases and closes the session, so that other replicas take over immediately.
     async fn close(&self) -> Result<(), CoordinationError>;
 
-    /// Like [`Coordinator::close`], for when a reply may have been sent without being recorded. The
-    /// next owner of the outbox treats that reply as in doubt, as it would after a crash.
+    /// Closes the session like [`Coordinator::close`]. Use this method if a reply may have been
+    /// sent without being recorded. The next owner of the outbox treats that reply as in doubt, as
+    /// it would after a crash.
     async fn give_up(&self) -> Result<(), CoordinationError> {
         self.close().await
     }
@@ -148,8 +149,8 @@ pub trait Coordinator: Send + Sync + 'static {
     /// coordinator is closed.
     async fn next_journaled(&self) -> Option<JournaledTurn>;
 
-    /// Returns how often a process exited while handling this turn's message, or `None` if that
-    /// never happened.
+    /// Returns how many times a process exited while handling this turn's message, or `None` if
+    /// that never happened.
     ///
     /// Call [`Coordinator::begin`] before you handle such a message. If it has no attempts left,
     /// drop the turn instead.
@@ -172,15 +173,16 @@ pub trait Coordinator: Send + Sync + 'static {
     /// Transfers this turn's unhandled message to the session `to`. The message keeps its position,
     /// and no attempt is counted.
     ///
-    /// Returns `false` if the transfer did not happen. The turn may then be either still held or
-    /// lost.
+    /// Returns `false` if the message was not transferred. In that case, the turn may or may not
+    /// still be held.
     async fn reassign(&self, _turn: &Turn, _to: Incarnation) -> bool {
         false
     }
 
     /// Dead-letters this turn's message, so that the chat can continue.
     ///
-    /// Returns `false` if that did not happen. The turn may then be either still held or lost.
+    /// Returns `false` if the message was not dead-lettered. In that case, the turn may or may not
+    /// still be held.
     async fn give_up_message(&self, _turn: &Turn) -> bool {
         false
     }
@@ -197,7 +199,8 @@ pub trait Coordinator: Send + Sync + 'static {
     fn keep_turns(&self, how: Option<Sticky>);
 
     /// Returns whether this session held the chat's most recent turn, according to this node's
-    /// copy, or `None` if that is unknown. Unlike [`Turn::previous_holder`], this needs no turn.
+    /// local state, or `None` if that is unknown. Unlike [`Turn::previous_holder`], this needs no
+    /// turn.
     fn was_last_holder(&self, _key: &ChatKey) -> Option<bool> {
         None
     }
@@ -216,7 +219,8 @@ pub trait Coordinator: Send + Sync + 'static {
         self.overdue(ticket, since)
     }
 
-    /// Returns the replica that holds the leader lease `name`, according to this node's copy.
+    /// Returns the replica that holds the leader lease `name`, according to this node's local
+    /// state.
     fn leader(&self, name: &str) -> Option<ReplicaId>;
 
     /// Subscribes to the events that occur after this call.

@@ -12,7 +12,7 @@ pub struct CoordinatorOptions {
     ///
     /// A shorter lease gives faster failover. A longer one tolerates longer pauses.
     pub lease: Duration,
-    /// The replica's ID, which must be unique among running replicas. With `None`, a random UUID is
+    /// The replica's id, which must be unique among running replicas. With `None`, a random UUID is
     /// used.
     pub replica_id: Option<ReplicaId>,
 }

@@ -50,8 +50,8 @@ impl WorkerLiveness {
         }
     }
 
-    /// Disables the check. Call this when the loop stops deliberately, so that running work can
-    /// finish under the session.
+    /// Disables the liveness check. Call this when the loop stops deliberately, so that running
+    /// work can finish under the session.
     pub fn rest(&self) {
         self.answer(u64::MAX);
     }

@@ -4,8 +4,8 @@
 //! attacker can open them without sending anything. To keep slots available, a connection counts as
 //! *busy* from the arrival of a request's headers until the response is sent, and as *idle*
 //! otherwise. When all slots are in use, the connection that has been idle longest is closed. A new
-//! connection is rejected only if none is idle, and a request in flight is never canceled for
-//! another.
+//! connection is rejected only if none is idle, and a request in flight is never canceled to make
+//! space for another.
 //!
 //! At most `max` connections hold a slot. A connection loses its slot as soon as it is evicted.
 

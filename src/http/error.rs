@@ -265,8 +265,8 @@ impl ApiError {
         }
     }
 
-    /// Returns `true` if the request is known not to have been executed, for errors whose status
-    /// code alone leaves that open.
+    /// Returns `true` if the request is known not to have been executed, in cases that the status
+    /// code alone does not make clear.
     pub fn not_executed(&self) -> bool {
         matches!(
             self,

@@ -1,7 +1,7 @@
 //! An HTTP/1 server with resource limits and graceful shutdown.
 //!
-//! Anyone who can reach a port can open unlimited connections, send headers one byte at a time, or
-//! delay shutdown with an open stream. Unlike `axum::serve`, this server limits the size, number
+//! Anyone who can reach a port can open any number of connections, send headers one byte at a time,
+//! or delay shutdown with an open stream. Unlike `axum::serve`, this server limits the size, number
 //! and arrival time of headers, and the number of connections (see [`ConnectionSlots`]). On
 //! shutdown it asks connections to finish, and drops them after [`Limits::grace`].
 //!

@@ -80,7 +80,7 @@ impl Machine {
             assert!(self.tables.journal.contains(key), "an interrupted message is journaled");
             assert!(known.times > 0, "it was interrupted");
             let granted = self.live_ticket(*key).grant.is_some();
-            assert!(granted || !known.begun, "whoever begins with a message has its turn");
+            assert!(granted || !known.begun, "a message in progress must have a granted turn");
         }
     }
 }

@@ -219,7 +219,7 @@ impl Machine {
             self.index.turns_held -= u64::from(ticket.grant.is_some());
         }
         let record = self.tables.queues.get_mut(&queue).expect("a ticket has its queue");
-        assert!(record.line.remove(key.ticket), "a live ticket stands in its queue");
+        assert!(record.line.remove(key.ticket), "a live ticket is in its queue");
         if record.line.is_empty() {
             if queue.kind == QueueKind::Lead {
                 self.index.leads.remove(&queue);

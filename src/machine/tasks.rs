@@ -79,7 +79,7 @@ impl Machine {
             return Reply::Stale;
         }
         let fence = self.next_fence();
-        let task = self.tables.tasks.get_mut(&key).expect("it was there above");
+        let task = self.tables.tasks.get_mut(&key).expect("the task was found above");
         task.claimed_by = Some(session);
         task.fence = fence;
         task.attempt = task.attempt.saturating_add(1);

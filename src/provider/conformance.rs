@@ -161,7 +161,7 @@ async fn closes(provider: &dyn Provider) {
 async fn ask(hook: &dyn Webhook, inbox: &Arc<Probe>, request: &WebhookRequest) -> WebhookResponse {
     let closing = watch::channel(false).0;
     let link = Link::new(inbox.clone(), closing.subscribe());
-    let prefix = Prefix::new("conformance").expect("a name of letters");
+    let prefix = Prefix::new("conformance").expect("the namespace is valid");
     hook.handle(request.clone(), &link, &MemoryStore::new(prefix)).await
 }
 

@@ -34,18 +34,18 @@ pub enum ReceiptState {
     Played,
 }
 
-/// A delivery receipt for a reply. A reply's recorded status only ever advances.
+/// A delivery receipt for a reply. A reply's recorded status never goes backward.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
     /// The chat that the reply was sent to.
     pub chat: ChatKey,
-    /// The platform's id for the reply (see [`super::SentId`]). For a receipt that covers all
-    /// replies up to an instant, the name of that chat's watermark.
+    /// The platform's id for the reply (see [`super::SentId`]). If the receipt covers all replies
+    /// up to a point in time, this is the name of the chat's watermark instead.
     pub sent: String,
     /// The delivery status.
     pub state: ReceiptState,
     /// The time of the status change in milliseconds since the Unix epoch, by the platform's clock.
-    /// For a watermark, the instant up to which it applies.
+    /// For a watermark, this is the time up to which it applies.
     pub at_ms: u64,
     /// The platform's error message, if delivery failed.
     pub why: Option<String>,

@@ -122,8 +122,8 @@ impl ScriptedProvider {
         Self { id: id.into(), inner: Arc::new(Inner::new(transcript, changed, exclusive)) }
     }
 
-    /// Returns the same channel for use by another replica. Users are shared and receive replies
-    /// from both replicas.
+    /// Returns a provider for the same channel, for use by another replica. Users are shared and
+    /// receive replies from both replicas.
     #[must_use]
     pub fn replica(&self) -> Self {
         let (transcript, changed) = (self.inner.transcript.clone(), self.inner.changed.clone());
@@ -136,8 +136,8 @@ impl ScriptedProvider {
         self.inner.link.borrow().is_some()
     }
 
-    /// Simulates a platform outage. While `up` is `false`, this replica's session is closed, as is
-    /// any that it opens.
+    /// Simulates a platform outage. While `up` is `false`, this replica's session is closed, and
+    /// new sessions close immediately.
     pub fn set_up(&self, up: bool) {
         self.inner.up.send_replace(up);
     }
@@ -158,13 +158,13 @@ impl ScriptedProvider {
         self.inner.transcript.lock().faults.extend(faults);
     }
 
-    /// Makes the next send arrive but never return, so that a test can crash the sender at that
-    /// point.
+    /// Makes the next send deliver its reply but never return, so that a test can crash the sender
+    /// at that point.
     pub fn lose_next_answer(&self) {
         self.inner.transcript.lock().answer_lost = true;
     }
 
-    /// Blocks this replica's sends before they arrive, for as long as `stalled` is `true`.
+    /// Blocks this replica's sends before they are delivered, for as long as `stalled` is `true`.
     pub fn set_stalled(&self, stalled: bool) {
         self.inner.stalled.send_replace(stalled);
     }
@@ -184,7 +184,7 @@ impl ScriptedProvider {
         let mut link = self.inner.link.subscribe();
         let found = tokio::time::timeout(PATIENCE, link.wait_for(Option::is_some)).await;
         match found {
-            Ok(Ok(link)) => link.clone().expect("the condition asks for it"),
+            Ok(Ok(link)) => link.clone().expect("the wait ends only when the link is set"),
             _ => panic!("provider {} was not started by a bot within {PATIENCE:?}", self.id),
         }
     }
@@ -285,7 +285,7 @@ impl ScriptedProvider {
 }
 
 /// A simulated user who sends messages and receives replies. Clones share their position in the
-/// replies.
+/// list of received replies.
 #[derive(Clone, Debug)]
 pub struct ScriptedUser {
     provider: ScriptedProvider,

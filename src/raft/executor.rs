@@ -76,7 +76,7 @@ mod seeded {
             // openraft's own type, which fits whatever version of `rand` it asks for.
             let drawn = async { DeterministicRng::<TokioRuntime>::thread_rng() };
             let drawn = DeterministicRng::<TokioRuntime>::scope(env::seed(), drawn);
-            drawn.now_or_never().expect("it waits for nothing")
+            drawn.now_or_never().expect("the future is always ready")
         }
 
         type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;

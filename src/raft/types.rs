@@ -63,8 +63,8 @@ pub struct Peer {
     /// A random value that the node saves to disk before it joins. It makes join requests
     /// idempotent.
     pub nonce: u128,
-    /// The member that this node replaces: the same machine before it lost its data. The membership
-    /// change that promotes this node to voter also removes that member.
+    /// The member that this node replaces, which is the same machine's identity from before it lost
+    /// its data. The membership change that promotes this node to voter also removes that member.
     pub replaces: Option<NodeId>,
 }
 

@@ -148,7 +148,7 @@ async fn turn(coordinator: &dyn Coordinator, key: &ChatKey) -> Turn {
 
 async fn journaled(coordinator: &dyn Coordinator) -> JournaledTurn {
     let next = timeout(PATIENCE, coordinator.next_journaled()).await;
-    next.expect("an admitted message must get a turn").expect("the coordinator is open")
+    next.expect("an admitted message must get a turn").expect("the coordinator must be open")
 }
 
 fn message(key: &ChatKey, id: &str, body: &str) -> Admit {
@@ -175,13 +175,13 @@ fn outgoing(id: &str, deliver: bool) -> Outgoing {
 /// that a repeated unconditional delete succeeds.
 pub async fn f1_a_row_reads_back_until_it_is_deleted(rig: &Rig) {
     let (store, row) = (rig.store(), RowKey::new(Table::Kv, fresh("row")));
-    assert_eq!(text(store, &row).await, None, "a fresh key is absent");
+    assert_eq!(text(store, &row).await, None, "a new key must have no row");
     let revision = write(store, &row, "one", Expect::Any).await.unwrap();
     let found = store.read(&row, Consistency::Linearizable).await.unwrap().unwrap();
     assert_eq!((found.value.as_slice(), found.revision), (b"one".as_slice(), revision));
     let delete = || vec![Op::Delete { row: row.clone(), expect: Expect::Any }];
     store.commit(Authority::Nobody, delete()).await.unwrap();
-    assert_eq!(text(store, &row).await, None, "a deleted row is absent");
+    assert_eq!(text(store, &row).await, None, "a deleted row must be absent");
     store.commit(Authority::Nobody, delete()).await.unwrap();
 }
 
@@ -239,7 +239,7 @@ pub async fn k6_a_revision_is_never_used_twice(rig: &Rig) {
         let delete = Op::Delete { row: row.clone(), expect: Expect::Any };
         store.commit(Authority::Nobody, vec![delete]).await.unwrap();
     }
-    assert!(seen.is_sorted_by(|a, b| a < b), "revisions grow: {seen:?}");
+    assert!(seen.is_sorted_by(|a, b| a < b), "revisions must increase: {seen:?}");
 }
 
 /// Checks that one rejected operation rejects the whole commit, and that the error identifies it.
@@ -255,8 +255,8 @@ pub async fn f5_a_commit_is_done_whole_or_not_at_all(rig: &Rig) {
         Err(CommitError::Superseded { op: 1, .. }) => {}
         other => panic!("expected the second operation to be superseded, got {other:?}"),
     }
-    assert_eq!(text(store, &rows[0]).await, None, "the operation before wrote nothing");
-    assert_eq!(text(store, &rows[2]).await, None, "the operation after wrote nothing");
+    assert_eq!(text(store, &rows[0]).await, None, "earlier operations must not be applied");
+    assert_eq!(text(store, &rows[2]).await, None, "later operations must not be applied");
     let revisions = store.commit(Authority::Nobody, all(Expect::Any)).await.unwrap();
     assert_eq!(revisions.len(), 3);
     for row in &rows {
@@ -289,7 +289,7 @@ pub async fn f1_a_row_ends_with_its_ttl(rig: &Rig) {
     write(store, &short, "again", Expect::Absent)
         .await
         .expect("an expired row must count as absent");
-    assert_eq!(text(store, &long).await.as_deref(), Some("x"), "the other ttl has not passed");
+    assert_eq!(text(store, &long).await.as_deref(), Some("x"), "a row must not expire early");
 }
 
 /// Checks that a scan returns every row once, in key order, for any page size.
@@ -398,17 +398,26 @@ pub async fn c10_only_the_exact_holder_writes(rig: &Rig) {
     }
     first.release().await.unwrap();
     let refused = store.commit(by(fence), ops("no")).await;
-    assert!(matches!(refused, Err(CommitError::Fenced { .. })), "after its release: {refused:?}");
+    assert!(
+        matches!(refused, Err(CommitError::Fenced { .. })),
+        "a write after the release must be fenced: {refused:?}"
+    );
     let second = turn(coordinator, &key).await;
     assert!(second.fence() > fence);
     let refused = store.commit(by(fence), ops("no")).await;
-    assert!(matches!(refused, Err(CommitError::Fenced { .. })), "under a newer turn: {refused:?}");
+    assert!(
+        matches!(refused, Err(CommitError::Fenced { .. })),
+        "a write with an old token must be fenced: {refused:?}"
+    );
     store.commit(Authority::Turn(&second), ops("3")).await.unwrap();
     let release = vec![put(&row, "4", Expect::Any), Op::Release(second.ticket())];
     store.commit(Authority::Turn(&second), release).await.unwrap();
-    assert!(second.check().is_err(), "the commit released the turn");
+    assert!(second.check().is_err(), "the commit must release the turn");
     let refused = store.commit(Authority::Turn(&second), ops("no")).await;
-    assert!(matches!(refused, Err(CommitError::Fenced { .. })), "after the commit: {refused:?}");
+    assert!(
+        matches!(refused, Err(CommitError::Fenced { .. })),
+        "a write after the commit must be fenced: {refused:?}"
+    );
     assert_eq!(text(store, &row).await.as_deref(), Some("4"));
 }
 
@@ -424,7 +433,7 @@ pub async fn f4_reads_under_a_turn_see_its_writes(rig: &Rig) {
         let value = round.to_string().into_bytes();
         revision = Some(store.set_checkpoint_if(&turn, revision, value, None).await.unwrap());
         let found = store.checkpoint(&turn).await.unwrap().unwrap();
-        assert_eq!(Some(found.revision), revision, "its own write");
+        assert_eq!(Some(found.revision), revision, "a turn must see its own write");
     }
 }
 
@@ -440,7 +449,7 @@ pub async fn c3_a_refused_clear_leaves_the_newer_row(rig: &Rig) {
     let new = store.set_checkpoint_if(&turn, Some(old), b"2".to_vec(), None).await.unwrap();
     let refused = store.clear_checkpoint_if(&turn, old).await;
     assert!(matches!(refused, Err(CommitError::Superseded { .. })), "{refused:?}");
-    let found = store.checkpoint_of(&key).await.unwrap().expect("the newer row stays");
+    let found = store.checkpoint_of(&key).await.unwrap().expect("the newer checkpoint must remain");
     assert_eq!(found.revision, new);
     store.clear_checkpoint_if(&turn, new).await.unwrap();
     assert_eq!(store.checkpoint_of(&key).await.unwrap(), None);
@@ -504,7 +513,10 @@ pub async fn c9_after_its_last_attempt_a_message_is_a_dead_letter(rig: &Rig) {
     };
     assert_eq!(after.ticket(), next, "the chat must continue");
     let letters = store.dead_letters().await.unwrap();
-    let letter = letters.iter().find(|letter| letter.ticket == ticket).expect("it is listed");
+    let letter = letters
+        .iter()
+        .find(|letter| letter.ticket == ticket)
+        .expect("the dead letter must be listed");
     assert_eq!(letter.record.body, b"poison");
     assert!(store.settle_dead_letter(ticket, true).await.unwrap());
     assert!(!store.settle_dead_letter(ticket, true).await.unwrap(), "the dead letter must be gone");
@@ -516,7 +528,7 @@ pub async fn c9_after_its_last_attempt_a_message_is_a_dead_letter(rig: &Rig) {
     store.commit(Authority::Turn(&turn), done).await.unwrap();
 }
 
-/// Checks that a known message ID is reported as a duplicate, even with a different body or after
+/// Checks that a known message id is reported as a duplicate, even with a different body or after
 /// the message was handled.
 pub async fn g1_a_message_is_handled_once(rig: &Rig) {
     let Some(coordinator) = journals(rig) else { return };
@@ -529,10 +541,10 @@ pub async fn g1_a_message_is_handled_once(rig: &Rig) {
     let JournaledTurn { turn, .. } = journaled(coordinator).await;
     let done = vec![Op::Acknowledge(turn.ticket()), Op::Release(turn.ticket())];
     rig.store().commit(Authority::Turn(&turn), done).await.unwrap();
-    assert!(admit_one(rig, &key, &id, "hello").await.is_none(), "a handled ID must stay known");
+    assert!(admit_one(rig, &key, &id, "hello").await.is_none(), "a handled id must stay known");
 }
 
-/// Checks that an outbox keeps replies in order, ignores duplicate IDs, wakes waiting readers, and
+/// Checks that an outbox keeps replies in order, ignores duplicate ids, wakes waiting readers, and
 /// lets only its owner mark replies as sent.
 pub async fn g3_an_outbox_keeps_order_and_passes_over_known_ids(rig: &Rig) {
     let Some(coordinator) = rig.coordinator.as_deref() else { return };
@@ -553,7 +565,10 @@ pub async fn g3_an_outbox_keeps_order_and_passes_over_known_ids(rig: &Rig) {
     let entries = store.outbox(&name, 0, 10).await.unwrap();
     let ids: Vec<&str> = entries.iter().map(|entry| entry.id.as_str()).collect();
     assert_eq!(ids, ["a", "b", "c"]);
-    assert!(entries.is_sorted_by(|a, b| a.number + 1 == b.number), "numbers have no gap");
+    assert!(
+        entries.is_sorted_by(|a, b| a.number + 1 == b.number),
+        "entry numbers must be consecutive"
+    );
     assert!(entries.iter().all(|entry| entry.fence == turn.fence().0));
     let after = store.outbox(&name, entries[0].number, 1).await.unwrap();
     assert_eq!(after, entries[1..2], "`after` and `limit` must be respected");

@@ -61,7 +61,7 @@ static LINK: OnceLock<Result<Option<Arc<Link>>, OrphanError>> = OnceLock::new();
 
 /// Connects to the supervisor, if there is one, and makes this process exit when the supervisor does.
 ///
-/// Call this first thing on the main thread. Opening a node calls it if the program has not.
+/// Call this at the start of `main`, on the main thread. Otherwise, opening a node calls it.
 /// Returns `None` if there is no supervisor, or if it supervises a different process; the second
 /// case is logged.
 ///
@@ -145,9 +145,9 @@ impl Link {
         });
     }
 
-    /// Starts to talk to the supervisor, on the runtime of whoever calls: the signs of life say that
-    /// this runtime still runs its tasks. Only the first call does anything. The task ends with the
-    /// runtime, or with the supervisor and then this process.
+    /// Starts sending heartbeats to the supervisor from the current runtime, so that the supervisor
+    /// can detect when that runtime hangs. Later calls have no effect. If the supervisor exits,
+    /// this process exits too.
     pub fn start(self: &Arc<Self>) {
         let Some(stream) = self.stream.lock().take() else { return };
         let link = self.clone();

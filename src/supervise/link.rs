@@ -95,7 +95,7 @@ pub(super) fn address(name: &str) -> io::Result<SocketAddr> {
 
 /// A message as it goes over the socket.
 pub(super) fn line(message: &impl Serialize) -> Vec<u8> {
-    let mut line = serde_json::to_vec(message).expect("plain structs have a JSON form");
+    let mut line = serde_json::to_vec(message).expect("the message serializes to JSON");
     line.push(b'\n');
     line
 }

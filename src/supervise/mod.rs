@@ -18,8 +18,8 @@
 //!
 //! The supervisor guarantees that:
 //!
-//! - an exit is reported only after `waitpid` has returned it, and only with a token that was issued
-//!   to that very process, as identified by the kernel;
+//! - an exit is reported only after `waitpid` has returned it, and only with a token that was
+//!   issued to that same process, as identified by the kernel;
 //! - a pid is never signaled after its process has been reaped;
 //! - a child that keeps crashing is restarted with exponential backoff, from 100 ms up to 5 s;
 //! - a child's log file has a limited size;
@@ -100,7 +100,7 @@ pub enum Order {
     Kill,
 }
 
-/// An event in the life of a child process.
+/// A lifecycle event of a child process.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A child was started.

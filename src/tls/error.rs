@@ -37,7 +37,7 @@ pub enum Error {
     Certificate {
         /// The path of the certificate file.
         path: PathBuf,
-        /// The reason why the certificate was rejected.
+        /// The reason that the certificate was rejected.
         why: String,
     },
     /// The private key does not match the certificate.

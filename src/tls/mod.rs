@@ -149,7 +149,7 @@ impl Tls {
         self.0.mode
     }
 
-    /// Replaces the keys with those of `other`, in all clones.
+    /// Replaces the keys with those of `other`. The change applies to all clones.
     pub fn renew(&self, other: &Self) {
         let held = other.0.held.borrow().clone();
         self.0.held.send_replace(held);

@@ -49,6 +49,11 @@ impl<S> Convo<S> {
     ///
     /// With durability, the message is sent after the turn commits, or after 100 ms if the step is
     /// still running.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the conversation was interrupted, if the turn was lost, or if the content is too
+    /// large or unsupported by the platform.
     #[doc(alias("send", "send_message", "reply"))]
     pub async fn say(&mut self, content: impl Into<Content>) -> Result<(), ConvoError> {
         let content = content.into();
@@ -110,9 +115,9 @@ impl<S> Convo<S> {
 
     /// Sets what happens if the user does not answer a question in this step within `after`.
     ///
-    /// The timer restarts at each question and ends with the step. It acts only while this replica
-    /// holds the chat's turn. If another replica takes over, it sets the timer again when it
-    /// replays the step.
+    /// The timer restarts at each question and ends with the step. It fires only while this replica
+    /// holds the chat's turn. A replica that takes over the chat restarts the timer when it replays
+    /// the step.
     pub fn idle(&mut self, after: Duration, idle: Idle) {
         self.core.set_idle(after, idle);
     }
@@ -203,8 +208,9 @@ impl<S> Convo<S> {
 
     /// Sends a summary for the user to confirm or correct.
     ///
-    /// The user sees a yes button and one button per entry in `parts`. Yes continues with the next
-    /// step. Any other button goes to its step, and that step's [`next`](Convo::next) returns here.
+    /// The user sees a "Yes" button and one button per entry in `parts`. "Yes" continues with the
+    /// next step. Any other button jumps to the step that it names, and that step's
+    /// [`next`](Convo::next) returns here.
     ///
     /// ```no_run
     /// # use botmesh::bot::{Convo, Next, Result};

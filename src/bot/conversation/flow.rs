@@ -23,7 +23,8 @@ use crate::content::is_same_word;
 ///
 /// If another replica takes over the chat, it runs the current step again, starting from the state
 /// that the step was entered with. With durability, the step's messages are not sent again.
-/// External side effects do run again, so make them idempotent or put them last in their step.
+/// External side effects do run again, so make them idempotent or perform them at the end of their
+/// step.
 #[doc(alias("Dialog", "Wizard", "Scene", "FSM"))]
 pub struct Flow<S> {
     code: Typed<S>,
@@ -148,7 +149,7 @@ impl<S: State> Flow<S> {
     }
 
     /// Returns to the previous step if the user answers any question with `word`. That step asks
-    /// again, starting from the state it was entered with.
+    /// its question again, starting from the state it was entered with.
     ///
     /// Case, accents and surrounding punctuation are ignored. Call this again to add more words.
     /// Has no effect on a flow created with [`Flow::from_fn`].

@@ -23,7 +23,7 @@ pub struct FlowId<S> {
 }
 
 impl<S> FlowId<S> {
-    /// Creates an ID with the given name, which must be unique within the bot.
+    /// Creates an id with the given name, which must be unique within the bot.
     pub const fn new(name: &'static str) -> Self {
         Self { name, state: PhantomData }
     }

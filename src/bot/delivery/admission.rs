@@ -341,7 +341,7 @@ impl BotInbox {
             let ticket = self.services.coordinator.take_ticket(taking.chat()).await;
             let ticket = ticket.map_err(|error| unavailable(error.to_string()))?;
             let begin = self.services.begin_turn.get();
-            begin.expect("set before anything is delivered")(ticket, taking.taken());
+            begin.expect("the callback is set before the first delivery")(ticket, taking.taken());
             delivered.push(Delivered { duplicate: false });
         }
         Ok(delivered)
@@ -437,7 +437,7 @@ pub(crate) fn waiting(admission: &Admission) -> Option<TicketId> {
 /// A message is counted, and not handled, where its id was seen before.
 fn duplicate(services: &Services, same_body: bool) {
     if !same_body {
-        tracing::warn!("ignoring a message that reuses a known ID with a different body");
+        tracing::warn!("ignoring a message that reuses a known id with a different body");
     }
     services.events.counts.duplicate(same_body);
 }

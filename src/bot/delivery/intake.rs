@@ -44,7 +44,7 @@ impl Taking<'_> {
 
     /// It has a ticket.
     pub(crate) fn taken(mut self) -> Message {
-        *self.message.take().expect("only this takes it out")
+        *self.message.take().expect("the message is taken only once")
     }
 }
 

@@ -68,7 +68,7 @@ pub(crate) async fn send(
         let put = Op::Put { row, value, expect: Expect::Any, ttl_ms: Some(KNOWN_MS) };
         if let Err(error) = store.commit(Authority::Nobody, vec![put]).await {
             // It was said. Only, what is to take its place will stand below it.
-            tracing::warn!(%error, "failed to store a tagged message's ID; it cannot be edited or deleted");
+            tracing::warn!(%error, "failed to store a tagged message's id; it cannot be edited or deleted");
         }
     }
     Ok(sent)

@@ -11,11 +11,11 @@ use crate::store::{CommitError, StoreError};
 const AGAIN: &str =
     "with durability, the message is retried, and dead-lettered after its last attempt";
 
-/// An error reported by [`Event::Error`](crate::bot::Event::Error). The bot keeps running after each of
-/// these.
+/// An error reported by [`Event::Error`](crate::bot::Event::Error). None of these errors stops the
+/// bot.
 ///
-/// The message includes the text of the variant's `source` field. To inspect or downcast the original
-/// error, match on the variant.
+/// The error message includes the text of the variant's `source` field. To inspect or downcast the
+/// original error, match on the variant.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum RuntimeError {
@@ -60,7 +60,7 @@ pub enum RuntimeError {
         place: String,
         /// The attempt number, starting at 1.
         attempt: u32,
-        /// The panic's message.
+        /// The panic message.
         what: String,
     },
     /// A journaled message could not be decoded.
@@ -68,7 +68,7 @@ pub enum RuntimeError {
     Message {
         /// The chat key.
         chat: String,
-        /// The message's ID.
+        /// The message's id.
         id: String,
         /// The decoding error.
         why: String,
@@ -81,7 +81,7 @@ pub enum RuntimeError {
     Interrupted {
         /// The chat key.
         chat: String,
-        /// The message's ID.
+        /// The message's id.
         id: String,
         /// The number of interrupted attempts.
         times: u32,
@@ -112,7 +112,7 @@ pub enum RuntimeError {
         chat: String,
         /// The flow's name.
         flow: String,
-        /// The reason that it cannot be resumed.
+        /// The reason that the conversation cannot be resumed.
         why: String,
     },
     /// A step or handler blocked its thread past the step timeout. Its turn was revoked, so its
@@ -144,7 +144,7 @@ pub enum RuntimeError {
     Send {
         /// The chat key.
         chat: String,
-        /// The reply's ID.
+        /// The reply's id.
         id: String,
         /// The send error.
         source: ReplyError,
@@ -157,7 +157,7 @@ pub enum RuntimeError {
     Unsent {
         /// The chat key.
         chat: String,
-        /// The reply's ID.
+        /// The reply's id.
         id: String,
         /// The send error, which describes the fix.
         source: SendError,
@@ -169,7 +169,7 @@ pub enum RuntimeError {
          its next scheduled time"
     )]
     Job {
-        /// A description of the job, with its ID and schedule.
+        /// A description of the job, with its id and schedule.
         job: String,
         /// The attempt number, starting at 1.
         attempt: u32,
@@ -182,7 +182,7 @@ pub enum RuntimeError {
          handled"
     )]
     Item {
-        /// The provider's ID.
+        /// The provider's id.
         provider: String,
         /// The item's position in the batch.
         at: String,
@@ -192,9 +192,9 @@ pub enum RuntimeError {
     /// A provider stopped unexpectedly and will be restarted.
     #[error("provider {provider} stopped: {why}; it will be restarted")]
     Provider {
-        /// The provider's ID.
+        /// The provider's id.
         provider: String,
-        /// The reason that it stopped.
+        /// The reason that the provider stopped.
         why: String,
     },
 }

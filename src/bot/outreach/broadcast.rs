@@ -48,7 +48,7 @@ pub struct Broadcast {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
-    /// The number of chats posted to so far. It can lag by up to 50.
+    /// The number of chats posted to so far. The count can lag behind by up to 50 chats.
     pub posted: u64,
     /// The total number of chats in the broadcast.
     pub total: u64,

@@ -23,7 +23,7 @@ pub struct Draining {
     pub takes_messages: bool,
     /// The number of messages and jobs in progress.
     pub at_work: usize,
-    /// The IDs of the providers that this replica still leads.
+    /// The ids of the providers that this replica still leads.
     pub transports: Vec<String>,
 }
 

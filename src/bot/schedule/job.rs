@@ -37,7 +37,7 @@ pub enum Missed {
 
 /// The schedule and options of a job. Pass it to [`BotBuilder::job`](crate::BotBuilder::job).
 ///
-/// A job without an [ID](Job::id) runs on every replica. A job with an ID is durable: the cluster
+/// A job without an [id](Job::id) runs on every replica. A job with an id is durable: the cluster
 /// stores its schedule, and one replica runs each occurrence. If that replica fails, another one
 /// retries the occurrence.
 ///
@@ -90,7 +90,7 @@ impl Job {
         Self { id: None, when, zone: None, missed, attempts, within: None }
     }
 
-    /// Makes the job durable under this ID, so that each occurrence runs on one replica.
+    /// Makes the job durable under this id, so that each occurrence runs on one replica.
     #[must_use]
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.id = Some(id.into());
@@ -110,7 +110,7 @@ impl Job {
     }
 
     /// Sets the policy for missed occurrences of a durable job. Defaults to [`Missed::Skip`]. Jobs
-    /// without an ID always skip them.
+    /// without an id always skip them.
     #[must_use]
     pub fn missed(mut self, missed: Missed) -> Self {
         self.missed = missed;
@@ -250,15 +250,15 @@ pub(crate) struct Definition {
 impl Definition {
     pub(crate) fn encode(&self) -> Vec<u8> {
         // Three strings in a struct: nothing of it can fail to be JSON.
-        serde_json::to_vec(self).expect("strings serialise")
+        serde_json::to_vec(self).expect("the schedule serializes to JSON")
     }
 }
 
 fn checked_id(id: &str) -> Result<(), String> {
     if id.is_empty() {
-        return Err("the ID is empty".to_owned());
+        return Err("the id is empty".to_owned());
     }
-    check_key("job ID", id).map_err(|error| error.to_string())
+    check_key("job id", id).map_err(|error| error.to_string())
 }
 
 fn parsed_period(period: &str) -> Result<u64, String> {

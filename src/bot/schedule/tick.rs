@@ -35,7 +35,7 @@ impl fmt::Debug for Tick {
 }
 
 impl Tick {
-    /// Returns the job's ID, if it has one.
+    /// Returns the job's id, if it has one.
     pub fn id(&self) -> Option<&str> {
         self.id.as_deref()
     }
@@ -47,7 +47,7 @@ impl Tick {
 
     /// Returns the scheduled time in milliseconds since the Unix epoch.
     ///
-    /// It stays the same across retries, so you can combine it with the job's ID to form an
+    /// It stays the same across retries, so you can combine it with the job's id to form an
     /// idempotency key.
     pub fn due_ms(&self) -> u64 {
         self.due_ms

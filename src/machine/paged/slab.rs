@@ -92,7 +92,7 @@ pub(super) fn pack(all: &[&[u8]]) -> Vec<Cells> {
     let mut end = 0;
     let part = |cells: &&[u8]| {
         let start = end;
-        end += u32::try_from(cells.len()).expect("a page has some kilobytes");
+        end += u32::try_from(cells.len()).expect("a page's size fits in a u32");
         Cells::InSlab(slab.clone(), start..end)
     };
     all.iter().map(part).collect()

@@ -89,7 +89,7 @@ impl Discord {
     }
 
     /// Sets the minimum interval between IDENTIFY requests. Defaults to 5 seconds, as Discord
-    /// requires. Use a shorter interval only with other servers.
+    /// requires. Use a shorter interval only with a mock or another compatible server.
     #[must_use]
     pub fn identify_every(mut self, pause: Duration) -> Self {
         self.identify_every = pause;

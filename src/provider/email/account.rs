@@ -44,7 +44,7 @@ pub enum Ingested {
     Taken,
     /// The email had already been accepted.
     Duplicate,
-    /// The email was skipped and starts no turn.
+    /// The email was skipped and does not start a turn.
     Silent {
         /// The kind of email, such as `bounce`, `list mail` or `automatic mail`.
         kind: String,
@@ -165,7 +165,7 @@ impl Email {
     }
 
     /// Sets how often the mailbox is checked, even if the server pushes notifications. Defaults to
-    /// 4 minutes and is capped at 25.
+    /// 4 minutes and is capped at 25 minutes.
     ///
     /// If the connection fails silently, new emails can be delayed by up to this interval.
     #[must_use]
@@ -177,8 +177,8 @@ impl Email {
     /// Sets how long to wait for each response from the mail server. Defaults to 30 seconds for
     /// IMAP and 5 minutes for SMTP.
     ///
-    /// The response that accepts or rejects a fully transmitted email can always take up to 10
-    /// minutes, because an earlier retry could deliver a duplicate.
+    /// Regardless of this setting, the provider waits at least 10 minutes for the server to accept
+    /// or reject a fully transmitted email, because retrying sooner could deliver a duplicate.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.patience = Some(timeout);

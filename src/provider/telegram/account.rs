@@ -68,7 +68,7 @@ impl Telegram {
 
     /// Receives updates by webhook instead of long polling.
     ///
-    /// The provider registers `url` with Telegram; it must lead to this bot's `/webhooks/{id}`.
+    /// The provider registers `url` with Telegram; it must point to this bot's `/webhooks/{id}`.
     /// Telegram sends `secret_token` with every request. The token must have 1 to 256 characters
     /// from `A–Z a–z 0–9 _ -`.
     #[must_use]
@@ -84,8 +84,8 @@ impl Telegram {
         self
     }
 
-    /// Sets the long-polling timeout. Defaults to 50 seconds. This is also the longest that a
-    /// frozen poller can interfere with its successor.
+    /// Sets the long-polling timeout. Defaults to 50 seconds. This also limits how long a frozen
+    /// replica's last poll can interfere with the replica that takes over.
     #[must_use]
     pub fn poll_seconds(mut self, seconds: u64) -> Self {
         self.poll_s = seconds;

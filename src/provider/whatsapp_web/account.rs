@@ -213,7 +213,7 @@ impl Storage {
         let mut gone = Vec::new();
         for (name, row) in self.below(&format!("{kind}/")) {
             if past(&row)? {
-                debug_assert!(!parts(&name).is_empty(), "rows of a kind have a name");
+                debug_assert!(!parts(&name).is_empty(), "the row name must not be empty");
                 gone.push((name, None));
             }
         }

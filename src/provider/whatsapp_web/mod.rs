@@ -49,7 +49,7 @@
 //! participant has a separate chat key. Chats and participants are identified by phone number if it
 //! is known (`15550001@s.whatsapp.net`), and otherwise by anonymous id (`…@lid`). A chat moves to a
 //! new key when its number becomes known or changes. Edits, reactions, poll votes, status posts and
-//! the account's own messages start no turn.
+//! the account's own messages do not start a turn.
 //!
 //! # Linking
 //!
@@ -114,7 +114,7 @@ pub enum AfterUnlinked {
     /// cannot destroy the keys.
     #[default]
     StayDown,
-    /// Tries the stored session again.
+    /// Retries with the stored session.
     TryAgain,
     /// Deletes the stored session and starts linking again.
     LinkAnew,
@@ -143,8 +143,8 @@ impl fmt::Debug for WhatsAppWeb {
 }
 
 impl WhatsAppWeb {
-    /// Creates a provider that uses the device stored under `id`, or links a new device if there is
-    /// none.
+    /// Creates a provider that uses the device stored under `id`. If no device is stored, the
+    /// provider links a new one.
     pub fn new(id: impl Into<String>) -> Self {
         Self {
             id: id.into(),
@@ -167,7 +167,8 @@ impl WhatsAppWeb {
         self
     }
 
-    /// Sets the URL to download attachments from instead of WhatsApp's media host, for a mock.
+    /// Sets the URL from which attachments are downloaded instead of WhatsApp's media host. Use it
+    /// to test against a mock.
     #[must_use]
     pub fn media_url(mut self, url: impl Into<String>) -> Self {
         self.media_url = url.into().trim_end_matches('/').to_owned();
@@ -190,8 +191,8 @@ impl WhatsAppWeb {
         self
     }
 
-    /// Requests a linking code to type on the phone with this number, in addition to the QR code.
-    /// Give the number as digits, including the country code.
+    /// Requests a linking code for this phone number, in addition to the QR code. Type the code on
+    /// that phone. Give the number as digits, including the country code.
     #[must_use]
     pub fn link_number(mut self, number: impl Into<String>) -> Self {
         self.number = Some(number.into());

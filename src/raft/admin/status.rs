@@ -130,7 +130,7 @@ impl Status {
     ///
     /// # Errors
     ///
-    /// Returns an explanation if it would not.
+    /// Returns an explanation if the cluster would lose its quorum.
     pub fn goes_on_without(&self, id: NodeId) -> Result<(), String> {
         let voters: Vec<_> = self.nodes.iter().filter(|node| node.role != Role::Learner).collect();
         let left: Vec<&str> = voters
@@ -157,10 +157,10 @@ impl Status {
 /// Whether a node is ready to serve requests, as reported by `/readyz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Readiness {
-    /// The node has applied everything that was committed when it first contacted a leader after
-    /// starting.
+    /// Whether the node has applied everything that was committed when it first contacted a leader
+    /// after starting.
     pub caught_up: bool,
-    /// The node is in contact with a leader that has a quorum.
+    /// Whether the node is in contact with a leader that has a quorum.
     pub quorum: bool,
 }
 

@@ -159,8 +159,8 @@ pub struct NodeOptions {
     /// failure tolerance. It is promoted again when it responds. The leader's value applies. `None`
     /// disables demotion. Defaults to 60 seconds.
     pub demote_after: Option<Duration>,
-    /// Whether the node gives up its vote before a shutdown that would otherwise cost the cluster
-    /// its quorum. Defaults to `true`.
+    /// Whether the node demotes itself to learner before a shutdown that would otherwise cost the
+    /// cluster its quorum. Defaults to `true`.
     pub demote_on_stop: bool,
     /// The cluster-wide limits. Use the same value on all nodes: the leader's value is replicated
     /// through the log.

@@ -41,7 +41,7 @@ pub enum OpenError {
         dir: PathBuf,
         /// The id of the process that holds the lock, or 0 if unknown.
         pid: u32,
-        /// That process's description of itself.
+        /// A description of the process that holds the lock.
         holder: String,
     },
     /// The data is corrupt or lacks entries that this node acknowledged. The node must not vote or
@@ -66,7 +66,7 @@ pub enum OpenError {
     Newer {
         /// The path of the data directory.
         dir: PathBuf,
-        /// The evidence of a newer version.
+        /// A description of the data that requires a newer version.
         why: String,
     },
     /// The directory is a copy of one that was in use elsewhere. The original is unaffected.

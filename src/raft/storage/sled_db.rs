@@ -177,7 +177,7 @@ pub(crate) fn tried<T>(work: impl FnOnce() -> sled::Result<T>) -> Result<T, Trou
                 .downcast_ref::<String>()
                 .map(String::as_str)
                 .or_else(|| panic.downcast_ref::<&str>().copied());
-            Err(Trouble::Other(format!("sled panicked: {}", text.unwrap_or("without a message"))))
+            Err(Trouble::Other(format!("sled panicked: {}", text.unwrap_or("no message"))))
         }
     }
 }

@@ -14,15 +14,23 @@ pub async fn f2_a_lock_has_one_holder_and_growing_fences(rig: &Rig) {
         return;
     }
     let (store, key) = (rig.store(), fresh("lock"));
-    let first = store.acquire_lock_fenced(&key, 60_000).await.unwrap().expect("it is free");
+    let first =
+        store.acquire_lock_fenced(&key, 60_000).await.unwrap().expect("the lock must be free");
     let held = rig.last().acquire_lock_fenced(&key, 60_000).await.unwrap();
     assert_eq!(held, None, "a held lock must not be granted again");
     assert!(store.renew_lock(&key, first.token, 60_000).await.unwrap());
     assert!(store.release_lock(&key, first.token).await.unwrap());
-    let second = rig.last().acquire_lock_fenced(&key, 60_000).await.unwrap().expect("it is free");
-    assert!(second.fence > first.fence, "{second:?} after {first:?}");
-    assert!(!store.renew_lock(&key, first.token, 60_000).await.unwrap(), "a stale token");
-    assert!(!store.release_lock(&key, first.token).await.unwrap(), "a stale token");
+    let second =
+        rig.last().acquire_lock_fenced(&key, 60_000).await.unwrap().expect("the lock must be free");
+    assert!(second.fence > first.fence, "fencing tokens must increase: {first:?}, {second:?}");
+    assert!(
+        !store.renew_lock(&key, first.token, 60_000).await.unwrap(),
+        "a stale token must be rejected"
+    );
+    assert!(
+        !store.release_lock(&key, first.token).await.unwrap(),
+        "a stale token must be rejected"
+    );
     assert_eq!(
         store.acquire_lock_fenced(&key, 60_000).await.unwrap(),
         None,
@@ -37,7 +45,7 @@ pub async fn f2_a_lock_ends_with_its_ttl(rig: &Rig) {
         return;
     }
     let (store, key) = (rig.store(), fresh("lock"));
-    let first = store.acquire_lock_fenced(&key, 100).await.unwrap().expect("it is free");
+    let first = store.acquire_lock_fenced(&key, 100).await.unwrap().expect("the lock must be free");
     let next = async {
         loop {
             match store.acquire_lock_fenced(&key, 60_000).await.unwrap() {

@@ -25,11 +25,20 @@ pub async fn g4_an_occurrence_is_one_replicas_until_it_is_finished(rig: &Rig) {
     let (watching, name, seen) = (rig.stores[0].clone(), id.clone(), task);
     let changed = tokio::spawn(async move { watching.task_changed(&name, Some(&seen)).await });
     let stranger = Incarnation(u64::MAX);
-    assert_eq!(store.claim_task(&id, due, stranger).await.unwrap(), None, "no such session");
-    let first = store.claim_task(&id, due, me).await.unwrap().expect("it is free and due");
+    assert_eq!(
+        store.claim_task(&id, due, stranger).await.unwrap(),
+        None,
+        "a claim must require a live session"
+    );
+    let first =
+        store.claim_task(&id, due, me).await.unwrap().expect("a due task must be claimable");
     assert_eq!(first.attempt, 1);
     timeout(PATIENCE, changed).await.expect("a claim must wake watchers").unwrap().unwrap();
-    assert_eq!(store.claim_task(&id, due, me).await.unwrap(), None, "already claimed");
+    assert_eq!(
+        store.claim_task(&id, due, me).await.unwrap(),
+        None,
+        "a task must not be claimed twice"
+    );
     assert!(
         !store.ensure_task(&id, due, b"v2".to_vec()).await.unwrap(),
         "a claimed task must not change"
@@ -37,14 +46,22 @@ pub async fn g4_an_occurrence_is_one_replicas_until_it_is_finished(rig: &Rig) {
 
     assert!(!store.return_task(&id, due, stranger).await.unwrap());
     assert!(store.return_task(&id, due, me).await.unwrap());
-    let second = store.claim_task(&id, due, me).await.unwrap().expect("it was returned");
+    let second =
+        store.claim_task(&id, due, me).await.unwrap().expect("a returned task must be claimable");
     assert_eq!(second.attempt, 2);
-    assert!(second.fence > first.fence, "fences grow");
+    assert!(second.fence > first.fence, "fencing tokens must increase");
 
     let far = store.now_ms() + 3_600_000;
     assert!(store.finish_task(&id, due, me, Some(far)).await.unwrap());
-    assert!(!store.finish_task(&id, due, me, Some(far)).await.unwrap(), "already finished");
-    assert_eq!(store.claim_task(&id, far, me).await.unwrap(), None, "not due yet");
+    assert!(
+        !store.finish_task(&id, due, me, Some(far)).await.unwrap(),
+        "a task must not be finished twice"
+    );
+    assert_eq!(
+        store.claim_task(&id, far, me).await.unwrap(),
+        None,
+        "a task must not be claimed before it is due"
+    );
     assert_eq!(store.task(&id).await.unwrap().unwrap().attempt, 0);
     assert!(store.ensure_task(&id, due, b"v2".to_vec()).await.unwrap());
     assert!(store.claim_task(&id, due, me).await.unwrap().is_some());

@@ -20,7 +20,7 @@ pub async fn g3_unsent_replies_are_told_to_their_sender(rig: &Rig) {
     store.commit(Authority::Turn(&turn), replies.map(send).into()).await.unwrap();
     let ids = async |sender, after, limit| {
         let unsent = store.unsent_replies(&name, sender, after, limit).await.unwrap()?;
-        assert!(unsent.in_doubt.is_empty(), "no other session had them");
+        assert!(unsent.in_doubt.is_empty(), "no reply must be in doubt without a change of owner");
         Some(unsent.entries.into_iter().map(|entry| entry.id).collect::<String>())
     };
     let me = turn.incarnation();

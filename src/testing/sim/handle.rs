@@ -60,12 +60,12 @@ impl Sim {
         replica::random(below)
     }
 
-    /// Waits for `time` of simulated time.
+    /// Sleeps for the given duration of simulated time.
     pub async fn sleep(&self, time: Duration) {
         tokio::time::sleep(time).await;
     }
 
-    /// Waits until `is` returns `true`, checking once per simulated millisecond.
+    /// Waits until the condition `is` returns `true`, checking once per simulated millisecond.
     ///
     /// # Panics
     ///
@@ -139,7 +139,7 @@ impl Sim {
         (0..self.hosts()).filter(|other| *other != host).for_each(|other| self.cut(host, other));
     }
 
-    /// Adds the latency `by` to messages from the host `from` to the host `to`.
+    /// Delays messages from host `from` to host `to` by the given duration.
     pub fn delay(&self, from: usize, to: usize, by: Duration) {
         self.0.net.slow(from, to, by.as_millis() as u64);
     }
@@ -147,13 +147,13 @@ impl Sim {
     /// Makes the network between all hosts unreliable.
     ///
     /// Out of every 1,000 requests or responses, `lost` are dropped along with their connection.
-    /// Out of every 1,000 requests, `twice` are duplicated. Each message takes up to `slow`, which
-    /// reorders requests.
+    /// Out of every 1,000 requests, `twice` are duplicated. Each message is delayed by up to
+    /// `slow`, which can reorder requests.
     pub fn weather(&self, lost: u32, twice: u32, slow: Duration) {
         self.0.net.weather(lost, twice, slow.as_millis() as u64);
     }
 
-    /// Adds the latency `by` to every sync of a host's log.
+    /// Delays every sync of a host's log by the given duration.
     pub fn slow_disk(&self, host: usize, by: Duration) {
         self.0.disks[host].slow(by);
     }

@@ -105,7 +105,7 @@ impl Host {
         }
         self.common.net.happened(self.number, "start");
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
-        let runtime = runtime.expect("a runtime without I/O needs nothing of the system");
+        let runtime = runtime.expect("building a runtime without I/O cannot fail");
         let inbox = self.common.net.listen(self.number);
         *self.slot.0.lock() = Some(Process { handle: runtime.handle().clone(), replica: None });
         let (options, common) = (self.options(), self.common.clone());
@@ -173,7 +173,7 @@ impl Host {
         }
         // A process that is killed does not take its name off.
         if let Some(kept) = kept {
-            fs::write(record, kept).expect("the simulation's own directory can be written");
+            fs::write(record, kept).expect("the simulation's directory must be writable");
         }
         self.disk.crash()
     }

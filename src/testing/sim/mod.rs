@@ -347,7 +347,7 @@ impl World {
         let common = Common {
             net: net.clone(),
             secret: Secret::new("a-secret-that-only-the-simulation-knows")
-                .expect("long enough and printable"),
+                .expect("the simulation's secret is valid"),
             timing,
             limits,
             addresses,
@@ -376,7 +376,7 @@ impl World {
 
     fn run<F: Future>(mut self, scenario: impl FnOnce(Sim) -> F) -> SimReport<F::Output> {
         let own = Builder::new_current_thread().enable_time().start_paused(true).build();
-        let own = own.expect("a runtime without I/O needs nothing of the system");
+        let own = own.expect("building a runtime without I/O cannot fail");
         self.hosts.iter_mut().for_each(Host::start);
         let mut scenario = Box::pin({
             let _context = own.enter();

@@ -84,7 +84,7 @@ impl Replica {
         GroupStore::new(self.node.as_group(), prefix.clone())
     }
 
-    /// Creates a coordinator with the given lease and a replica ID based on the host's number.
+    /// Creates a coordinator with the given lease and a replica id based on the host's number.
     pub fn coordinator(&self, prefix: &Prefix, lease: std::time::Duration) -> RaftCoordinator {
         let replica_id = Some(ReplicaId(format!("r{}", self.number)));
         let options = CoordinatorOptions { lease, replica_id };

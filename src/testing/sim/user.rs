@@ -15,7 +15,7 @@ const AGAIN: Duration = Duration::from_millis(200);
 
 /// A simulated user.
 ///
-/// Like a platform's webhook, it retries each message with the same ID on one replica after
+/// Like a platform's webhook, it retries each message with the same id on one replica after
 /// another, until one accepts it. Clones share their position in the list of received replies.
 #[derive(Clone, Debug)]
 pub struct SimUser {
@@ -43,7 +43,7 @@ impl SimUser {
         self
     }
 
-    /// Like [`SimUser::says`], but tries the host `first` first and returns the message's ID.
+    /// Like [`SimUser::says`], but starts with the host `first` and returns the message's id.
     ///
     /// # Panics
     ///
@@ -65,7 +65,7 @@ impl SimUser {
     }
 
     /// Sends a message to one replica without retrying. Returns `true` if the replica confirmed it.
-    /// After `false`, the message may still have been accepted.
+    /// Even if it returns `false`, the message may have been accepted.
     pub async fn offers(&self, host: usize, id: &str, text: &str) -> bool {
         let (channel, name) = (self.channel.clone(), self.name.clone());
         let (id, text) = (id.to_owned(), text.to_owned());

@@ -97,7 +97,7 @@ impl User {
         self.said += 1;
         let id = format!("{}-{}", self.chat.chat, self.said);
         let link = &self.links[self.said as usize % self.links.len()];
-        link.deliver(vec![Message::text(&id, self.chat.clone(), "go on")]).await?;
+        link.deliver(vec![Message::text(&id, self.chat.clone(), "next")]).await?;
         match tokio::time::timeout(PATIENCE, self.heard.recv()).await? {
             Some(answered) if answered == id => Ok(()),
             other => Err(format!("{id} was answered by {other:?}").into()),

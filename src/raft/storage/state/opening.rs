@@ -81,7 +81,7 @@ fn set_aside(dir: &DataDir, why: &Failed) -> Result<(), OpenError> {
         }
         files::rename(&state, &aside)
     };
-    set_aside().map_err(OpenError::io(&state, "moving it aside"))
+    set_aside().map_err(OpenError::io(&state, "moving the data aside"))
 }
 
 /// The state to begin from, which the log has to reach: the newer of save point and snapshot.

@@ -231,7 +231,7 @@ impl Saver {
                 }
             }
         });
-        written.expect("it is taken by the thread, or where there is none, here")
+        written.expect("the work runs on the background thread or inline")
     }
 
     /// Reads all records again; what is not as it was written is written anew.
