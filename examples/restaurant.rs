@@ -2,6 +2,7 @@
 //!
 //! Run `cargo run -p examples --example restaurant -- up`, open one of the printed URLs and type `book`. Add providers
 //! in the configuration file. Set `STAFF_CHAT` to the key of the staff's chat, for example `telegram:-100123`.
+//! Without it, the staff commands and the handoff are disabled.
 
 use std::time::{Duration, SystemTime};
 
@@ -120,7 +121,8 @@ async fn to_a_person(ctx: &mut Ctx) -> Result {
     Ok(ctx.reply("A member of our team will reply here.").await?)
 }
 
-fn restaurant(builder: BotBuilder, staff: ChatKey) -> BotBuilder {
+fn restaurant(builder: BotBuilder, staff: Option<ChatKey>) -> BotBuilder {
+    let has_staff = staff.is_some();
     let (in_staff, to_staff) = (staff.clone(), staff);
     let flow =
         Flow::new(BOOKING, booking).persistent().back_on("back").cancel_on("stop", "Maybe later.");
@@ -128,7 +130,11 @@ fn restaurant(builder: BotBuilder, staff: ChatKey) -> BotBuilder {
         let staff = in_staff.clone();
         Route::when(move |message| {
             let said = message.text.split_whitespace().next();
-            message.chat.chat == staff.chat && said == Some(command)
+            // A chat id is only unique within its channel: on another one, a visitor could choose the same id.
+            let is_from = |staff: &ChatKey| {
+                staff.channel == message.chat.channel && staff.chat == message.chat.chat
+            };
+            staff.as_ref().is_some_and(is_from) && said == Some(command)
         })
     };
     builder
@@ -138,10 +144,17 @@ fn restaurant(builder: BotBuilder, staff: ChatKey) -> BotBuilder {
         .on(Route::words(["book", "table"]), async |ctx| {
             Ok(ctx.enter(BOOKING, Booking::default()).await?)
         })
-        .on(Route::words(["human", "person"]).anywhere(), to_a_person)
+        .on(Route::words(["human", "person"]).anywhere(), async move |ctx| {
+            if has_staff {
+                to_a_person(ctx).await
+            } else {
+                Ok(ctx.reply("Please call us.").await?)
+            }
+        })
         .on(Route::WithPerson, async move |ctx| {
+            let Some(staff) = &to_staff else { return Ok(()) };
             let said = format!("{}: {}", ctx.chat(), ctx.text());
-            Ok(ctx.post(&to_staff, said).await?)
+            Ok(ctx.post(staff, said).await?)
         })
         .on(staffed("/list"), list)
         .on(staffed("/answer"), answer)
@@ -153,8 +166,10 @@ fn restaurant(builder: BotBuilder, staff: ChatKey) -> BotBuilder {
 }
 
 fn main() -> std::process::ExitCode {
-    let staff = std::env::var("STAFF_CHAT").unwrap_or("webchat:staff".to_owned());
-    let staff = staff.parse().expect("STAFF_CHAT names a chat, as telegram:-100123 does");
+    // There is no default: anyone could open a well-known chat id in the chat page.
+    let staff = std::env::var("STAFF_CHAT").ok();
+    let staff =
+        staff.map(|chat| chat.parse().expect("STAFF_CHAT names a chat, as telegram:-100123 does"));
     botmesh::run(|builder| restaurant(builder, staff))
 }
 
@@ -166,7 +181,7 @@ mod tests {
 
     async fn start() -> (Bot, ScriptedUser, ScriptedUser) {
         let chat = ScriptedProvider::new("chat");
-        let bot = super::restaurant(Bot::builder(), ChatKey::new("chat", "staff"));
+        let bot = super::restaurant(Bot::builder(), Some(ChatKey::new("chat", "staff")));
         let bot = bot.provider(chat.clone()).build().await.unwrap();
         bot.start().await.unwrap();
         (bot, chat.user("ann"), chat.user("staff"))
@@ -198,6 +213,19 @@ mod tests {
             ann.heard().last().unwrap().text.starts_with("I book tables"),
             "guests cannot use staff commands"
         );
+    }
+
+    #[tokio::test]
+    async fn a_visitor_with_the_staffs_chat_id_on_another_channel_is_not_staff() {
+        for staff in [Some(ChatKey::new("telegram", "staff")), None] {
+            let web = ScriptedProvider::new("webchat");
+            let bot = super::restaurant(Bot::builder(), staff).provider(web.clone());
+            let bot = bot.build().await.unwrap();
+            bot.start().await.unwrap();
+            let visitor = web.user("staff");
+            let reply = visitor.says("/list").await.hears_any().await;
+            assert!(reply.text.starts_with("I book tables"), "{}", reply.text);
+        }
     }
 
     #[tokio::test]
