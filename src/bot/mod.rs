@@ -131,6 +131,7 @@ pub use conversation::{
     Ask, Convo, Dialogue, Flow, FlowId, Idle, Next, Script, State, Steps, Verify, Within,
 };
 pub use coordination::Coordination;
+pub use delivery::backlog::ReplyBacklog;
 pub use delivery::undelivered::Undelivered;
 pub use error::{
     BotError, BoxError, BuildError, ConvoError, EnterError, Fault, ReplyError, Result,
@@ -253,6 +254,12 @@ impl Bot {
     #[doc(alias = "metrics")]
     pub fn figures(&self) -> Vec<Metric> {
         self.life.runtime.events.counts.figures()
+    }
+
+    /// Returns, for each provider, how many replies this replica has yet to send and how long they have waited.
+    pub fn reply_backlog(&self) -> Vec<ReplyBacklog> {
+        let runtime = &self.life.runtime;
+        runtime.sender.backlog.totals(runtime.providers.keys(), runtime.clock.now())
     }
 
     /// Returns this replica's message statistics for the last hour, oldest first. Idle intervals

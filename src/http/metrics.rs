@@ -13,7 +13,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use parking_lot::Mutex;
 
-use crate::bot::Bot;
+use crate::bot::{Bot, ReplyBacklog};
 
 /// The content type of the Prometheus text format.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -73,6 +73,19 @@ pub fn write_bot(text: &mut Text, bot: &Bot) {
         let label = figure.label.as_ref().map(|(key, value)| (*key, value.as_str()));
         text.line(&name, label.as_slice(), figure.value as f64);
     }
+    let backlog = bot.reply_backlog();
+    let mut gauge = |name, help, value: fn(&ReplyBacklog) -> u64| {
+        text.family(name, "gauge", help);
+        for one in &backlog {
+            text.line(name, &[("provider", one.provider.as_str())], value(one) as f64);
+        }
+    };
+    gauge("botmesh_replies_unsent", "Replies that this replica has yet to send", |one| one.unsent);
+    gauge("botmesh_replies_failing", "Replies that failed and are being retried", |one| {
+        one.failing
+    });
+    let help = "How long the oldest unsent reply has waited at this replica";
+    gauge("botmesh_oldest_unsent_reply_seconds", help, |one| one.oldest.as_secs());
 }
 
 /// Counts requests by route, method and status. Cheap to clone.

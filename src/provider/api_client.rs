@@ -104,6 +104,14 @@ impl From<Foreign> for SendError {
 }
 
 impl ApiResponse {
+    /// Removes a token from an error response, which ends up in the log. Meta quotes a malformed token.
+    pub(crate) fn redact(&mut self, token: &str) {
+        // Anything shorter, or with a space, is more likely an ordinary phrase.
+        if self.status >= 400 && token.len() >= 8 && !token.contains(' ') {
+            self.body = String::from_utf8_lossy(&self.body).replace(token, "[redacted]").into();
+        }
+    }
+
     /// What this is, where it is not what the API answers. A success that does not name what was done
     /// is none.
     pub(crate) fn foreign(&self) -> Foreign {
@@ -225,7 +233,14 @@ impl ApiClient {
             .body(Full::new(bytes))
             .map_err(|_| OutwardError::NotSent("the address or token is malformed".to_owned()))?;
         match tokio::time::timeout(patience, self.exchange(request)).await {
-            Ok(answer) => answer,
+            Ok(answer) => answer.map(|mut answer| {
+                let credentials =
+                    headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("authorization"));
+                credentials
+                    .filter_map(|(_, value)| value.split_once(' '))
+                    .for_each(|(_, token)| answer.redact(token));
+                answer
+            }),
             Err(_elapsed) => Err(OutwardError::NoAnswer(format!("timed out after {patience:?}"))),
         }
     }

@@ -9,6 +9,7 @@
 //! | `files` | pictures and documents that a bot says |
 //! | `gate` | when a message may go out, as far as its account is concerned |
 //! | `outbox` | sends what turns have committed, in order, once |
+//! | `backlog` | counts unsent replies, and warns about failing ones |
 //! | `unsent` | reads what is to be sent next, and what of it is in doubt |
 //! | `send` | one send, for as long as its lease is renewed |
 //! | `seen` | message ids that a bot without durability remembers |
@@ -16,6 +17,7 @@
 //! | `undelivered`, `undelivered_rows` | replies that their platform did not take |
 
 pub(crate) mod admission;
+pub(crate) mod backlog;
 pub(crate) mod files;
 pub(crate) mod gate;
 pub(crate) mod intake;

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::backlog::{LATE, TrackedRoom};
 use super::gate;
 use super::send::{Tries, back_off, hand_over};
 use super::send_state::Sender;
@@ -74,16 +75,18 @@ async fn sending(services: Arc<Services>, room: String) {
         return;
     };
     let (at_once, mut tries) = (services.sender.at_once(&room), Tries::default());
+    let backlog = services.sender.backlog.track(&chat.channel);
     loop {
         let mut sessions = services.sender.sessions();
         services.sender.looking(&room);
         let pass = {
             // The semaphore is never closed.
             let _permit = at_once.acquire().await.ok();
-            pass(&services, provider.as_ref(), (&room, &chat), &mut tries).await
+            pass(&services, provider.as_ref(), (&room, &chat), &mut tries, &backlog).await
         };
         match pass {
             Pass::Wait(wait) => {
+                backlog.warn_if_late(services.clock.now(), wait);
                 let until = services.clock.now() + wait;
                 tokio::select! {
                     biased;
@@ -117,6 +120,7 @@ async fn pass(
     provider: &dyn Provider,
     (room, chat): (&str, &ChatKey),
     tries: &mut Tries,
+    backlog: &TrackedRoom<'_>,
 ) -> Pass {
     let Some(me) = services.coordinator.incarnation() else { return Pass::GiveUp };
     // Asked before anything is read: that record may be applied during a read, which then shows a sent entry as
@@ -130,6 +134,7 @@ async fn pass(
             return Pass::Wait(tries.failed(services.clock.now()));
         }
     };
+    backlog.read(&entries, services.clock.now());
     if let Some(number) = unmarked.filter(|_| !entries.is_empty()) {
         // Recorded before the next goes out: one at most is in doubt.
         return mark(services, room, number, me).await.unwrap_or(Pass::More);
@@ -144,10 +149,10 @@ async fn pass(
         let sent = match doubtful && services.on_unknown == OnUnknown::Drop {
             true => Sent::Yes,
             // Boxed: it is most of this future, and many passes find nothing to send.
-            false => Box::pin(send(services, provider, chat, entry, me, tries)).await,
+            false => Box::pin(send(services, provider, chat, entry, me, tries, backlog)).await,
         };
         match sent {
-            Sent::Yes => {}
+            Sent::Yes => backlog.sent(),
             Sent::Later(wait) => return Pass::Wait(wait),
             Sent::Lost => return Pass::GiveUp,
         }
@@ -245,6 +250,7 @@ async fn send(
     entry: &OutboxEntry,
     me: Incarnation,
     tries: &mut Tries,
+    backlog: &TrackedRoom<'_>,
 ) -> Sent {
     if services.phase() >= Phase::Cutting {
         return Sent::Lost;
@@ -265,6 +271,15 @@ async fn send(
         turn_seq: entry.turn_seq,
         deadline,
     };
+    let began = services.clock.now();
+    // A platform that never responds causes no error before the provider's timeout.
+    let unanswered = async {
+        loop {
+            services.clock.sleep_until(services.clock.now() + LATE).await;
+            backlog.failed(began, "the platform has not responded yet", &delivery);
+            backlog.warn_if_late(services.clock.now(), Duration::ZERO);
+        }
+    };
     let sent = tokio::select! {
         biased;
         // First: it knows best whether anything was under way.
@@ -275,7 +290,11 @@ async fn send(
             let why = "the bot stopped before the platform responded".to_owned();
             Err(SendError::OutcomeUnknown { why })
         }
+        never = unanswered => never,
     };
+    if let Err(error) = &sent {
+        backlog.failed(began, &error.to_string(), &delivery);
+    }
     let key = || delivery.chat.to_string();
     match sent {
         Ok(_) => Sent::Yes,

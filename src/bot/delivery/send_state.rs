@@ -7,6 +7,7 @@ use foldhash::{HashMap, HashSet};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::backlog::Backlog;
 use super::gate::Gates;
 use crate::types::Incarnation;
 use crate::watch;
@@ -32,6 +33,7 @@ pub(crate) struct Sender {
     // Channel → the places of those that send there.
     at_once: Mutex<HashMap<String, Arc<Semaphore>>>,
     pub(crate) gates: Gates,
+    pub(crate) backlog: Backlog,
     // Raised when a session is lost.
     sessions: watch::Sender<u64>,
 }
@@ -41,8 +43,8 @@ impl Default for Sender {
         let (rooms, sent, unmarked) = (Mutex::default(), Mutex::default(), Mutex::default());
         let (doubtful, in_doubt) = (Mutex::default(), AtomicBool::new(false));
         let (at_once, sessions) = (Mutex::default(), watch::channel(0).0);
-        let gates = Gates::default();
-        Self { rooms, sent, unmarked, doubtful, in_doubt, at_once, gates, sessions }
+        let (gates, backlog) = (Gates::default(), Backlog::default());
+        Self { rooms, sent, unmarked, doubtful, in_doubt, at_once, gates, backlog, sessions }
     }
 }
 

@@ -46,7 +46,8 @@ impl Telegram {
         patience: Duration,
     ) -> Result<Value, BotApiError> {
         let url = format!("{}/bot{}/{method}", self.base_url, self.token);
-        let answer = self.client.call(Method::POST, &url, &[], body, patience).await?;
+        let mut answer = self.client.call(Method::POST, &url, &[], body, patience).await?;
+        answer.redact(&self.token);
         let mut said = answer.json();
         match said.get("ok").and_then(Value::as_bool) {
             Some(true) => Ok(said.get_mut("result").map(Value::take).unwrap_or_default()),

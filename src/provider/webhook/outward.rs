@@ -97,7 +97,11 @@ impl ReplyTo {
 fn answered(response: reqwest::Result<Response>) -> Result<(), SendError> {
     let response = response.map_err(|error| {
         let never_left = error.is_connect() || error.is_builder();
-        let why = error.without_url().to_string();
+        let error = error.without_url();
+        // The outermost error only says that the request failed.
+        let first: &(dyn std::error::Error + 'static) = &error;
+        let cause = std::iter::successors(first.source(), |cause| cause.source()).last();
+        let why = cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
         match never_left {
             true => SendError::Transport { why },
             // Whoever listens there may have read it before it fell silent.
