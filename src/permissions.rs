@@ -16,9 +16,10 @@ const FILE_MODE: u32 = 0o600;
 /// Marks a directory that several users share, such as `/tmp`.
 const STICKY: u32 = 0o1000;
 
-/// The entries of a data directory, up to the first `.` or `-` of their names. Any other entry is the operator's.
-const DATA_NAMES: &str = "aside ballast blobs boot copied former identity incoming lock log origin output \
-                          peer pid process quarantine secret snapshots state up";
+/// The entries of a data directory, without a number or `.tmp` at the end. Any other entry is the operator's.
+const DATA_NAMES: &str = "aside- ballast blobs boot console-links copied former identity incoming lock log \
+                          log.marker log.tail origin output.log output.log. peer-boots pid process quarantine \
+                          secret snapshots state state-damaged- state.anew state.old up.lock";
 
 /// Opens a file with `options`, and makes it accessible to its owner only.
 pub(crate) fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
@@ -85,7 +86,9 @@ fn restrict_known(root: &Path) -> io::Result<()> {
     for entry in fs::read_dir(root)? {
         let entry = entry?;
         let name = entry.file_name();
-        let stem = name.to_str().and_then(|name| name.split(['.', '-']).next());
+        let stem = name
+            .to_str()
+            .map(|name| name.trim_end_matches(".tmp").trim_end_matches(char::is_numeric));
         if DATA_NAMES.split_whitespace().any(|known| Some(known) == stem) {
             result = result.and(restrict_tree(&entry.path()));
         }

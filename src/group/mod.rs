@@ -142,6 +142,11 @@ pub trait Group: Send + Sync + 'static {
     /// Whether what is acknowledged survives the end of this process.
     fn is_durable(&self) -> bool;
 
+    /// Returns why nothing can be committed here, if that is known and is more than a change of leader.
+    fn outage(&self) -> Option<Unavailable> {
+        None
+    }
+
     /// The level up to which commands may be executed: who has an older way takes that for a command
     /// above it, which would be refused as [`Unavailable::TooNew`]. It never falls.
     fn command_level(&self) -> u32 {

@@ -21,7 +21,7 @@ use super::metrics::{Requests, Text};
 use super::{console, coordination, metrics, remote};
 use crate::group::{Group, look};
 use crate::machine::Machine;
-use crate::raft::Secret;
+use crate::raft::{Secret, serve_until_revoked};
 
 /// Supplies the process's readiness and metrics to `/readyz` and `/metrics`.
 pub trait Probe: Send + Sync + 'static {
@@ -103,8 +103,11 @@ fn is_open(path: &str) -> bool {
 
 async fn demand_secret(secret: &Secret, mut request: Request, next: Next) -> Response {
     let given = request.headers().get(AUTHORIZATION).map(|value| value.as_bytes());
-    if is_open(request.uri().path()) || secret.admits(given) {
+    if is_open(request.uri().path()) {
         return next.run(request).await;
+    }
+    if secret.admits(given) {
+        return serve_until_revoked(secret, request, next).await;
     }
     if !console::admits(secret, &request) {
         return ApiError::Unauthorized.into_response();
@@ -113,7 +116,7 @@ async fn demand_secret(secret: &Secret, mut request: Request, next: Next) -> Res
     if let Ok(bearer) = secret.bearer().parse() {
         request.headers_mut().insert(AUTHORIZATION, bearer);
     }
-    next.run(request).await
+    serve_until_revoked(secret, request, next).await
 }
 
 #[derive(Clone)]

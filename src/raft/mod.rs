@@ -30,6 +30,7 @@ pub(crate) mod blobs;
 pub(crate) mod error;
 pub(crate) mod executor;
 pub(crate) mod failover;
+pub(crate) mod log_filter;
 pub(crate) mod member;
 pub(crate) mod membership;
 pub(crate) mod node;
@@ -58,8 +59,10 @@ pub use proposals::applied::ApplyHook;
 pub use storage::boots::RestoredDirectory;
 pub use storage::data_dir::{Boot, DataDir, Identity, KnownPeer};
 pub use storage::files::OpenError;
+pub(crate) use storage::files::replace as replace_file;
 pub(crate) use storage::origin::check as check_not_copied;
 pub use storage::state::mark::StateMark;
+pub(crate) use transport::revocation::serve_until_revoked;
 pub use transport::secret::{Secret, SecretError};
 pub use types::{Peer, Role};
 

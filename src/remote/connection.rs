@@ -59,11 +59,12 @@ pub(super) async fn keep(state: Arc<RemoteState>) -> Infallible {
         next += 1;
         let writer = Arc::new(SendHalf::default());
         let close = CloseOnDrop(writer.clone());
+        let secret = state.secret.in_use();
         match open(&state, address, &writer).await {
             Ok(response) => {
                 errors.clear();
                 let began = state.clock.now();
-                let why = serve(&state, address, response, &writer).await;
+                let why = serve(&state, address, response, &writer, &secret).await;
                 drop(close);
                 tracing::warn!(address, why, "lost the connection to the cluster; reconnecting");
                 state.disconnected(address, &why);
@@ -161,6 +162,7 @@ async fn serve(
     address: &str,
     mut response: Response,
     writer: &Arc<SendHalf>,
+    secret: &str,
 ) -> String {
     let mut frames = FrameReader::new(wire::SERVER_FRAME_BYTES_MAX);
     let mut inbox = Inbox {
@@ -189,6 +191,14 @@ async fn serve(
         }
         if let Err(error) = inbox.receive(&mut frames) {
             return error.to_string();
+        }
+        // The node ends this connection when the old secret is revoked. Leaving first leaves no command in doubt.
+        if *state.secret.in_use() != *secret {
+            let mut requests = state.requests.lock();
+            requests.writer = None;
+            if !requests.is_in_doubt() {
+                return "the cluster secret has changed".to_owned();
+            }
         }
         if inbox.going_away && !state.requests.lock().is_in_doubt() {
             return "the node is shutting down".to_owned();

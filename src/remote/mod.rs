@@ -35,6 +35,7 @@
 //!   watches its process.
 
 mod connection;
+mod credentials;
 mod error;
 mod files;
 mod groups;
@@ -117,6 +118,9 @@ impl RemoteGroup {
     /// The connection uses TLS if the node supports it, with the certificate authority derived from
     /// the cluster secret. To use a custom CA, see [`RemoteGroup::connect_with`].
     ///
+    /// The connection follows a rotation of the cluster secret. A secret from [`Secret::from_file`] is reloaded
+    /// when its file changes. For any other, call [`Secret::renew`] on a clone.
+    ///
     /// # Errors
     ///
     /// Fails immediately if every node rejects the connection permanently, or after 10 seconds if
@@ -126,14 +130,15 @@ impl RemoteGroup {
         secret: Secret,
     ) -> Result<Self, RemoteError> {
         let addresses = checked(addresses)?;
-        let accepted = secret.accepted();
+        let known = secret.accepted();
+        let accepted = known.clone();
         // This takes some 30 ms of work.
         let tls = env::off_thread(move || {
             let accepted: Vec<&str> = accepted.iter().map(|secret| &**secret).collect();
             Tls::of_secrets(Mode::Prefer, &accepted, &[])
         });
         let tls = tls.await.map_err(encryption)?.map_err(encryption)?;
-        Self::open(addresses, secret, tls).await
+        Self::open(addresses, secret, known, tls).await
     }
 
     /// Connects like [`RemoteGroup::connect`], with a custom TLS configuration.
@@ -142,13 +147,26 @@ impl RemoteGroup {
         secret: Secret,
         tls: Tls,
     ) -> Result<Self, RemoteError> {
-        Self::open(checked(addresses)?, secret, tls).await
+        let known = secret.accepted();
+        Self::open(checked(addresses)?, secret, known, tls).await
     }
 
-    async fn open(addresses: Vec<String>, secret: Secret, tls: Tls) -> Result<Self, RemoteError> {
+    async fn open(
+        addresses: Vec<String>,
+        secret: Secret,
+        known: Arc<[Arc<str>]>,
+        tls: Tls,
+    ) -> Result<Self, RemoteError> {
+        let follow = credentials::follow(secret.clone(), known, tls.clone());
         let options = Options { idle_max: 0, alive: KEEPALIVE, ..Options::new(LINK_TIMEOUT) };
         let state = Arc::new(RemoteState::new(addresses, secret, Client::new(tls, options)));
-        let keeper = Arc::new(Keeper(task::spawn(connection::keep(state.clone()))));
+        let keep = connection::keep(state.clone());
+        let keeper = Arc::new(Keeper(task::spawn(async {
+            tokio::select! {
+                never = keep => never,
+                never = follow => never,
+            }
+        })));
         let group = Self { state, _keeper: keeper };
         group.wait_connected().await?;
         Ok(group)
@@ -346,6 +364,12 @@ impl ConnectionState {
 
 #[async_trait]
 impl Group for RemoteGroup {
+    fn outage(&self) -> Option<Unavailable> {
+        let connection = self.state.connection.borrow();
+        let is_refused = matches!(*connection, ConnectionState::Refused(_));
+        is_refused.then(|| Unavailable::NotServing { why: connection.trouble() })
+    }
+
     /// Returns a placeholder, because the client is not tied to any one node.
     fn node_id(&self) -> NodeId {
         0

@@ -25,6 +25,10 @@ macro_rules! pass_on {
                 let $this = self;
                 $inner.prefix()
             }
+            fn outage(&self) -> Option<String> {
+                let $this = self;
+                $inner.outage()
+            }
             fn is_shared(&self) -> bool {
                 let $this = self;
                 $inner.is_shared()

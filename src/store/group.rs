@@ -294,6 +294,10 @@ impl Store for GroupStore {
         &self.prefix
     }
 
+    fn outage(&self) -> Option<String> {
+        self.group.outage().map(|why| why.to_string())
+    }
+
     fn is_shared(&self) -> bool {
         self.shared
     }

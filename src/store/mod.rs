@@ -309,6 +309,12 @@ pub trait Store: Send + Sync + 'static {
     /// Returns `true` if other replicas see the same data.
     fn is_shared(&self) -> bool;
 
+    /// Returns the reason if the store knows that it cannot commit, for example without a quorum or free disk space.
+    /// Webhooks then respond with 503 at once. An ordinary failover is not an outage. Defaults to `None`.
+    fn outage(&self) -> Option<String> {
+        None
+    }
+
     /// Returns `true` if the store supports `feature`.
     fn supports(&self, feature: Feature) -> bool;
 

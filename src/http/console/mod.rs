@@ -74,7 +74,7 @@ impl Console {
     /// Creates the console for `node`. Set `may_kill` to let the console kill node processes, and
     /// only if a supervisor restarts them.
     pub fn new(node: Node, operated: Operated, secret: Secret, may_kill: bool) -> Self {
-        let (used, happened) = (Arc::default(), Arc::default());
+        let (used, happened) = (Arc::new(pass::Used::new(&node.inner.options.dir)), Arc::default());
         Self { secret, node, operated, used, happened, may_kill }
     }
 
@@ -157,8 +157,11 @@ pub(crate) fn link(address: &str, secret: &Secret) -> String {
 async fn page(State(console): State<Console>, RawQuery(query): RawQuery) -> Response {
     let asked = form_pairs(query.as_deref().unwrap_or_default());
     let now = SystemTime::now();
-    if let Some((_, code)) = asked.iter().find(|(name, _)| name == "code")
-        && console.used.take(&console.secret, code, now)
+    let (used, secret) = (console.used.clone(), console.secret.clone());
+    if let Some((_, code)) = asked.into_iter().find(|(name, _)| name == "code")
+        && tokio::task::spawn_blocking(move || used.take(&secret, &code, now))
+            .await
+            .unwrap_or(false)
     {
         let cookie = format!(
             "{}={}; Path=/; HttpOnly; SameSite=Strict; Max-Age={}",

@@ -3,7 +3,8 @@
 //! A link holds a code that whoever has the secret can make, good once and for an hour. It is changed for a cookie
 //! that every node knows by the secret, without having to remember it; so it outlives a node's restart.
 
-use std::collections::HashMap;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
@@ -59,17 +60,39 @@ pub(super) fn is_known(secret: &Secret, cookies: &str, now: SystemTime) -> bool 
     ours.any(|(_, value)| ends(secret, "session", value, now).is_some())
 }
 
-/// Codes that were used, until they are over.
-#[derive(Debug, Default)]
-pub(super) struct Used(Mutex<HashMap<String, u64>>);
+/// The codes that were used at this node and have not expired. They are stored, so that a restart does not revive them.
+#[derive(Debug)]
+pub(super) struct Used {
+    path: PathBuf,
+    /// Each code without its signature, which has several spellings. Read from the file on first use.
+    codes: Mutex<Option<BTreeSet<String>>>,
+}
 
 impl Used {
-    /// Takes a code; `false` where it is none, or no more.
+    pub(super) fn new(data_dir: &Path) -> Self {
+        Self { path: data_dir.join("console-links"), codes: Mutex::default() }
+    }
+
+    /// Uses a code up. Returns `false` if it is invalid, expired or used. Blocking.
     pub(super) fn take(&self, secret: &Secret, code: &str, now: SystemTime) -> bool {
-        let Some(ends) = ends(secret, "link", code, now) else { return false };
-        let mut used = self.0.lock();
-        used.retain(|_, ends| *ends > seconds(now));
-        used.insert(code.to_owned(), ends).is_none()
+        let valid = ends(secret, "link", code, now).and(code.rsplit_once('.'));
+        let Some((unsigned, _)) = valid else { return false };
+        let mut codes = self.codes.lock();
+        let codes = codes.get_or_insert_with(|| {
+            let stored = std::fs::read_to_string(&self.path).unwrap_or_default();
+            stored.lines().map(str::to_owned).collect()
+        });
+        let expiry = |code: &str| code.split('.').next()?.parse::<u64>().ok();
+        codes.retain(|code| expiry(code) > Some(seconds(now)));
+        if !codes.insert(unsigned.to_owned()) {
+            return false;
+        }
+        let lines: String = codes.iter().flat_map(|code| [code.as_str(), "\n"]).collect();
+        // The console is most needed when the disk is full, so the link still works.
+        if let Err(error) = crate::raft::replace_file(&self.path, lines.as_bytes()) {
+            tracing::warn!(%error, "cannot record a used console link; it will work again after a restart");
+        }
+        true
     }
 }
 
@@ -81,7 +104,8 @@ mod tests {
     fn l2_a_link_is_good_once_and_a_cookie_for_half_a_day() {
         let secret = Secret::new("0123456789abcdef").unwrap();
         let other = Secret::new("fedcba9876543210").unwrap();
-        let (now, used) = (UNIX_EPOCH + Duration::from_secs(1_000_000), Used::default());
+        let dir = tempfile::tempdir().unwrap();
+        let (now, used) = (UNIX_EPOCH + Duration::from_secs(1_000_000), Used::new(dir.path()));
         let link = code(&secret, now);
         assert!(
             !used.take(&other, &link, now) && !used.take(&secret, &link.replace('1', "2"), now)

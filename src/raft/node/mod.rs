@@ -48,6 +48,7 @@ use super::transport::routes;
 use crate::clock::{BootInstant, Clock};
 use crate::group::{Blobs, Group, Unavailable, Wakeups};
 use crate::machine::{Command, LEVEL_LOWEST, Machine};
+use crate::raft::transport::revocation::serve_until_revoked;
 use crate::task::Tasks;
 use crate::types::{NodeId, ProcessToken, check_name};
 use crate::{supervise, watch};
@@ -248,7 +249,7 @@ async fn demand_secret(
 ) -> Response {
     let given = request.headers().get(header::AUTHORIZATION).map(|value| value.as_bytes());
     if inner.options.secret.admits(given) {
-        return next.run(request).await;
+        return serve_until_revoked(&inner.options.secret, request, next).await;
     }
     let body = serde_json::json!({
         "error": "unauthorized",
@@ -320,6 +321,12 @@ impl Group for Node {
 
     fn wakeups(&self) -> &Wakeups {
         &self.inner.wakeups
+    }
+
+    fn outage(&self) -> Option<Unavailable> {
+        let why = self.inner.member().map_or_else(Some, |member| member.unavailable_reason());
+        // A reachable majority is about to elect a leader.
+        why.filter(|why| !matches!(why, Unavailable::NoQuorum { reachable, voters } if reachable * 2 > *voters))
     }
 
     fn is_durable(&self) -> bool {

@@ -92,12 +92,8 @@ impl NodeState {
         let why = doubt.as_deref().unwrap_or("its state was quarantined");
         let addresses: Vec<String> = lost.peers.iter().map(|peer| peer.address.clone()).collect();
         if addresses.is_empty() {
-            return Err(NodeError::NotJoined {
-                why: format!(
-                    "the node's data is corrupt ({why}) and no known peer has a copy; restore a \
-                     backup into an empty directory"
-                ),
-            });
+            let dir = self.options.dir.display().to_string();
+            return Err(NodeError::Unrecoverable { dir, why: why.to_owned() });
         }
         tracing::error!(node_id = lost.node_id, why, "rejoining as a new node");
         // Once is enough: the nonce that was asked under must stay, or one rejoin becomes two.

@@ -132,8 +132,15 @@ async fn serve(
     from: NodeId,
 ) -> Result<&'static str, FrameError> {
     let mut reply = Vec::new();
+    let mut revoked =
+        std::pin::pin!(inner.options.secret.revoked(secret.map(HeaderValue::as_bytes)));
     loop {
-        let Ok(frame) = tokio::time::timeout(SILENT_MAX, connection.read()).await else {
+        let frame = tokio::select! {
+            biased;
+            () = &mut revoked => return Ok("its secret is no longer accepted"),
+            frame = tokio::time::timeout(SILENT_MAX, connection.read()) => frame,
+        };
+        let Ok(frame) = frame else {
             return Ok("idle timeout");
         };
         let Some(Frame { kind, number, notes, body }) = frame? else {
@@ -141,10 +148,6 @@ async fn serve(
         };
         if kind != FrameKind::Append {
             return Err(FrameError::Unexpected { found: kind });
-        }
-        // As with every request: the secret may have changed.
-        if !inner.options.secret.admits(secret.map(HeaderValue::as_bytes)) {
-            return Ok("its secret is no longer accepted");
         }
         // The leader waits half as long and then opens another connection: on a disk that hangs they would pile up.
         let within = allowed(inner.options.timing.append, body.len()) * 2;

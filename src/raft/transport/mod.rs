@@ -8,6 +8,7 @@ pub(crate) mod peers;
 pub(crate) mod raft_network;
 pub(crate) mod replication;
 pub(crate) mod request_error;
+pub(crate) mod revocation;
 pub(crate) mod routes;
 pub(crate) mod rpc;
 pub(crate) mod secret;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use subtle::ConstantTimeEq;
+use tokio::sync::Notify;
 
 /// The shortest secret that is taken, in bytes.
 const BYTES_MIN: usize = 16;
@@ -60,6 +61,14 @@ pub struct Secret {
     /// All that are accepted, the one in use first. A lock: read with every request, written when an operator
     /// changes the secret.
     accepted: Arc<RwLock<Arc<[Arc<str>]>>>,
+    renewed: Arc<Notify>,
+    source: Option<Arc<SecretFile>>,
+}
+
+/// The file that a secret was read from, and its lines at that time.
+pub(crate) struct SecretFile {
+    pub(crate) path: PathBuf,
+    pub(crate) lines: Arc<[Arc<str>]>,
 }
 
 impl Secret {
@@ -91,7 +100,10 @@ impl Secret {
             Some(_) if accepted.len() > ACCEPTED_MAX => {
                 Err(SecretError::TooMany { found: accepted.len() })
             }
-            Some(text) => Ok(Self { text, accepted: Arc::new(RwLock::new(accepted.into())) }),
+            Some(text) => {
+                let accepted = Arc::new(RwLock::new(accepted.into()));
+                Ok(Self { text, accepted, renewed: Arc::default(), source: None })
+            }
             None => Err(SecretError::Length { bytes: 0 }),
         }
     }
@@ -101,13 +113,42 @@ impl Secret {
     pub fn from_file(path: &Path) -> Result<Self, SecretError> {
         let text = std::fs::read_to_string(path)
             .map_err(|source| SecretError::Read { path: path.to_owned(), source })?;
-        Self::of(text.lines().map(str::trim).filter(|line| !line.is_empty()))
+        let secret = Self::of(text.lines().map(str::trim).filter(|line| !line.is_empty()))?;
+        let source = SecretFile { path: path.to_owned(), lines: secret.accepted() };
+        Ok(Self { source: Some(Arc::new(source)), ..secret })
+    }
+
+    pub(crate) fn source(&self) -> Option<&SecretFile> {
+        self.source.as_deref()
     }
 
     /// Replaces the accepted and active secrets with those of `other`, in all clones.
     pub fn renew(&self, other: &Self) {
         let accepted = other.accepted();
         *self.accepted.write() = accepted;
+        self.renewed.notify_waiters();
+    }
+
+    /// Returns the accepted secrets once they differ from `known`.
+    pub(crate) async fn changed(&self, known: &[Arc<str>]) -> Arc<[Arc<str>]> {
+        self.wait_until(|| *self.accepted() != *known).await;
+        self.accepted()
+    }
+
+    /// Returns once this `Authorization` header is no longer accepted.
+    pub(crate) async fn revoked(&self, authorization: Option<&[u8]>) {
+        self.wait_until(|| !self.admits(authorization)).await;
+    }
+
+    async fn wait_until(&self, is_done: impl Fn() -> bool) {
+        loop {
+            // Created before the check, so that no renewal is missed.
+            let renewed = self.renewed.notified();
+            if is_done() {
+                return;
+            }
+            renewed.await;
+        }
     }
 
     /// All that are accepted, the one in use first.
