@@ -12,6 +12,8 @@ USER bot
 VOLUME /data
 EXPOSE 8101 9101
 ENV BOTMESH_DIR=/data/node BOTMESH_PUBLIC=0.0.0.0:8101 BOTMESH_CLUSTER=0.0.0.0:9101
+# Nothing on the public listener is open to anyone. Variables take precedence over a configuration file.
+ENV BOTMESH_WEBCHAT=signed BOTMESH_WEBHOOK_REPLIES=signed BOTMESH_DEMO_WEBHOOK=false
 # The supervisor reports a crash to the cluster immediately, restarts the bot, and forwards signals to it.
 ENTRYPOINT ["bot", "supervise", "--", "bot"]
 CMD ["run"]

@@ -442,3 +442,39 @@ pub(crate) fn hidden(chat: &str) -> String {
         Sha256::digest(chat).iter().take(4).map(|byte| format!("{byte:02x}")).collect();
     format!("#{digits}")
 }
+
+/// Who may use the chat page, or read the reply list of a webhook.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ChatAccess {
+    /// The routes are not served.
+    Off,
+    /// Anyone who knows a chat's id has access to that chat.
+    #[default]
+    Open,
+    /// Each request must prove its right to the chat with a signature or token.
+    Signed,
+}
+
+impl fmt::Display for ChatAccess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Off => "off",
+            Self::Open => "open",
+            Self::Signed => "signed",
+        })
+    }
+}
+
+impl std::str::FromStr for ChatAccess {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "off" => Ok(Self::Off),
+            "open" => Ok(Self::Open),
+            "signed" => Ok(Self::Signed),
+            _ => Err("use off, open or signed".to_owned()),
+        }
+    }
+}

@@ -134,6 +134,7 @@ impl Composed {
         let mut command = Command::new("docker-compose");
         command.args(["--project-name", &self.project, "--file"]).arg(file).args(arguments);
         command.env("BOTMESH_IMAGE", &self.image).env("BOTMESH_LEASE", "3s");
+        command.env("BOTMESH_DEMO_WEBHOOK", "true");
         command.env("BOTMESH_SECRET", self.secret()).env("BOTMESH_BALANCER_IMAGE", BALANCER);
         let ports = ["BOTMESH_PORT_1", "BOTMESH_PORT_2", "BOTMESH_PORT_3", "BOTMESH_PORT"];
         command.envs(ports.into_iter().zip(self.ports.iter().map(ToString::to_string)));

@@ -9,6 +9,8 @@
 mod console;
 #[path = "webchat/mounted.rs"]
 mod mounted;
+#[path = "webchat/signed.rs"]
+mod signed;
 
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};

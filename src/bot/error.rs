@@ -395,6 +395,14 @@ pub enum Fault {
         /// The provider's ID.
         id: String,
     },
+    /// A provider's settings are invalid, for example because a secret is empty.
+    #[error("provider {id:?}: {why}")]
+    ProviderSettings {
+        /// The provider's id.
+        id: String,
+        /// The problem and its fix.
+        why: String,
+    },
 }
 
 /// An error from starting or stopping a bot.

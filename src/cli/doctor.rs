@@ -43,7 +43,12 @@ fn finding(what: &'static str, verdict: Verdict, said: impl Into<String>) -> Fin
 }
 
 /// Looks at everything; an error where something is bad.
-pub(crate) async fn doctor(settings: &Settings, args: &CallArgs) -> Result<String, Failure> {
+/// `exposed` is what the settings leave open; a running node's own report takes precedence.
+pub(crate) async fn doctor(
+    settings: &Settings,
+    args: &CallArgs,
+    mut exposed: Vec<String>,
+) -> Result<String, Failure> {
     let mut found = vec![disk(&settings.dir), room(settings), files()];
     let client = Client::new(settings);
     let status = match &client {
@@ -54,6 +59,7 @@ pub(crate) async fn doctor(settings: &Settings, args: &CallArgs) -> Result<Strin
     };
     match (client, status) {
         (Ok(client), Ok((status, _))) => {
+            exposed = super::exposure::of_node(&client).await.unwrap_or(exposed);
             found.push(finding(
                 "node",
                 Verdict::Good,
@@ -85,6 +91,7 @@ pub(crate) async fn doctor(settings: &Settings, args: &CallArgs) -> Result<Strin
         }
         (Err(why), Ok(_)) => return Err(why),
     }
+    found.extend(exposed.into_iter().map(|warning| finding("access", Verdict::Poor, warning)));
     let bad = found.iter().filter(|one| one.verdict == Verdict::Bad).count();
     let shown = if args.json { as_json(&found) } else { as_text(&found) };
     if bad == 0 {

@@ -13,6 +13,7 @@ pub(crate) mod client;
 pub mod demo;
 pub(crate) mod doctor;
 pub(crate) mod encryption;
+pub(crate) mod exposure;
 pub(crate) mod failure;
 pub(crate) mod frame;
 pub(crate) mod health;
@@ -31,6 +32,8 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::bot::BotBuilder;
 use crate::config;
@@ -135,7 +138,11 @@ fn dispatch(
             say(&crate::http::console::link(&settings.cluster.dialled_here().to_string(), &secret));
             Ok(())
         }
-        Verb::Doctor(args) => call(doctor::doctor(&settings, args)),
+        Verb::Doctor(args) => {
+            // Their secrets may only be available to the service's user.
+            let providers = providers::of(&layers).unwrap_or_default();
+            call(doctor::doctor(&settings, args, exposure::predict(&settings, frame, providers)))
+        }
         Verb::Certificates(args) => {
             say(&encryption::certificates(&settings, args)?);
             Ok(())
@@ -154,6 +161,8 @@ fn dispatch(
 
 /// Logs go to stderr; under `up` that is the node's log file.
 fn start_log(settings: &Settings) {
+    // A custom filter gets every line that it selects.
+    let is_default = config::find("log").is_some_and(|key| key.default == settings.log);
     let mut filter = tracing_subscriber::EnvFilter::try_new(&settings.log).unwrap_or_default();
     // At trace they log whole frames, and a bot's token is in one of those.
     for capped in ["tungstenite=info", "tokio_tungstenite=info"] {
@@ -164,5 +173,7 @@ fn start_log(settings: &Settings) {
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         .with_ansi(false)
+        .finish()
+        .with(is_default.then(crate::raft::log_filter::LastingFailures::default))
         .try_init();
 }

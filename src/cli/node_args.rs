@@ -95,6 +95,12 @@ pub(crate) struct TuningArgs {
     /// Close `/webhooks/demo`, which takes what anybody posts who reaches it
     #[arg(long)]
     no_demo_webhook: bool,
+    /// Access to the chat page: off, open or signed
+    #[arg(long, value_name = "MODE")]
+    webchat: Option<String>,
+    /// Access to the reply list of a signed webhook: off, open or signed
+    #[arg(long, value_name = "MODE")]
+    webhook_replies: Option<String>,
     /// How long a stop waits for steps that run
     #[arg(long, value_name = "TIME")]
     stop_within: Option<String>,
@@ -182,6 +188,8 @@ impl TuningArgs {
         layers.flag("snapshot_every", self.snapshot_every.clone());
         layers.flag("snapshot_every_bytes", self.snapshot_every_bytes.clone());
         layers.flag("demo_webhook", self.no_demo_webhook.then(|| "false".to_owned()));
+        layers.flag("webchat", self.webchat.clone());
+        layers.flag("webhook_replies", self.webhook_replies.clone());
         layers.flag("stop_within", self.stop_within.clone());
         self.tls.layer(layers);
     }

@@ -36,6 +36,7 @@ fn made(mut table: ProviderTable) -> Made {
         return Err(table.fault(format!("there is no kind `{kind}`; set `kind` to one of {known}")));
     };
     let provider = make(&mut table)?;
+    provider.validate().map_err(|why| table.fault(why))?;
     table.finish()?;
     Ok(provider)
 }
@@ -232,6 +233,8 @@ fn webhook(table: &mut ProviderTable) -> Made {
             })?,
         };
         webhook = webhook.signed_as(signing, Secret::new(secret));
+    } else if table.take("signing")?.is_some() || table.take("signature_header")?.is_some() {
+        return Err(table.fault("`secret` is missing; signatures cannot be verified without it"));
     }
     if let Some(secret) = table.take("reply_secret")? {
         webhook = webhook.sign_replies(Secret::new(secret));

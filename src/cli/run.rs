@@ -6,7 +6,7 @@
 //! public listener, then leadership and the disk, the cluster listener last.
 
 use std::io;
-use std::net::{IpAddr, TcpListener};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::exposure::{self, Exposure};
 use super::failure::Failure;
 use super::frame::Frame;
 use super::health::Health;
@@ -102,15 +103,6 @@ async fn life(
     // The directory is ours now, and with it the file that says so.
     let pid_file = PidFile::write(&settings.dir)?;
     let mut parts = Parts::start(settings, node, ports, keys, flows, frame).await?;
-    let local =
-        |host: &str| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    if frame == Frame::Demo && !settings.witness && !local(&settings.public.host) {
-        tracing::warn!(
-            "/webhooks/demo is unauthenticated: anyone who can reach {} can send messages as any \
-             user; disable it with `demo_webhook = false`",
-            parts.public
-        );
-    }
     match settings.witness {
         true => say(&format!("{name} runs as a witness: cluster {}", parts.cluster)),
         false => {
@@ -252,7 +244,7 @@ fn refused(error: NodeError) -> Failure {
         NodeError::Open(OpenError::Newer { .. }) | NodeError::Halted { .. } => {
             Failure::TooOld(text)
         }
-        NodeError::Open(_) => Failure::Directory(text),
+        NodeError::Open(_) | NodeError::Unrecoverable { .. } => Failure::Directory(text),
         NodeError::NotJoined { .. } => Failure::Refused(text),
         _ => Failure::Other(text),
     }
@@ -293,7 +285,7 @@ impl Parts {
         let (cluster, _) = local(&ports.cluster)?;
         let doors = http::descriptors::Doors::new();
         let health = Arc::new(Health::new(node.clone(), doors.clone()));
-        let operated = http::operate::Operated::default();
+        let (operated, exposure) = (http::operate::Operated::default(), Exposure::default());
         let console = http::console::Console::new(
             node.clone(),
             operated.clone(),
@@ -308,6 +300,7 @@ impl Parts {
                 .router()
                 .merge(http::operate::router(operated.clone()))
                 .merge(drains.router())
+                .merge(exposure.router())
                 .merge(console.router()),
             probe: health.clone(),
             secret,
@@ -319,6 +312,7 @@ impl Parts {
         let cluster_listener = listen(ports.cluster, tls, app, doors.cluster, &stop.cluster)?;
 
         if settings.witness {
+            exposure.report(settings, frame, &Default::default());
             health.bot_is_ready();
             let waits = |stop: &CancellationToken| stop.clone().cancelled_owned();
             let (bot, listener) = (waits(&stop.bot), waits(&stop.public));
@@ -343,7 +337,7 @@ impl Parts {
         console.follow(&bot);
         operated.set(bot.clone(), node.as_group(), prefix()?);
         health.watch(bot.clone());
-        let app = public_app(settings, (&bot, frame), &public, doors.pages, &stop)?;
+        let app = public_app(settings, (&bot, frame), &public, doors.pages, &stop, &exposure)?;
         let public_listener = listen(ports.public, Tls::off(), app, doors.public, &stop.public)?;
         let asked = stop.bot.clone();
         let running = bot.clone();
@@ -497,10 +491,20 @@ async fn bot(
         .stop_within(settings.stop_within)
         .sticky(settings.sticky.then(Sticky::default));
     if frame == Frame::Demo {
-        let bot = demo::bot(store, coordination, settings.reply_url.clone(), flows).await;
-        return bot.map_err(|error| Failure::Other(format!("cannot build the bot: {error}")));
+        let bot = demo::bot_with(
+            store,
+            coordination,
+            settings.reply_url.clone(),
+            settings.webchat,
+            flows,
+        )
+        .await;
+        return bot.map_err(|error| Failure::Usage(format!("cannot build the bot: {error}")));
     }
-    let bot = flows(Bot::builder()).provider(Webchat).store(store).coordination(coordination);
+    let bot = flows(Bot::builder())
+        .provider(Webchat::with_access(settings.webchat))
+        .store(store)
+        .coordination(coordination);
     bot.build().await.map_err(|error| Failure::Usage(error.to_string()))
 }
 
@@ -510,6 +514,7 @@ fn public_app(
     own: &str,
     pages: http::gate::Gate,
     stop: &Stop,
+    exposure: &Exposure,
 ) -> Result<axum::Router, Failure> {
     let mut nodes = Vec::new();
     let named: Vec<String> = settings.public_peers.iter().map(HostPort::to_string).collect();
@@ -522,10 +527,11 @@ fn public_app(
         }
     }
     let webhooks = http::public::Webhooks {
-        hooks: bot.webhooks().into_iter().collect(),
+        hooks: exposure::restrict(settings, bot.webhooks()),
         link: bot.link(),
         store: bot.store(),
     };
+    exposure.report(settings, frame, &webhooks.hooks);
     let page = http::webchat::Options {
         channel: match frame {
             Frame::Demo => demo::WEBHOOK.to_owned(),
@@ -535,7 +541,7 @@ fn public_app(
         stop: stop.public.clone(),
     };
     Ok(http::public::webhooks(webhooks)
-        .merge(http::webchat::router_within(bot.store(), page, pages))
+        .merge(http::webchat::router_with(bot.store(), page, pages, settings.webchat))
         .layer(http::webchat::cors(nodes)))
 }
 

@@ -196,6 +196,8 @@ fn child(
         humantime::format_duration(settings.stop_within).to_string().replace(' ', ""),
     );
     add("--log", settings.log.clone());
+    add("--webchat", settings.webchat.to_string());
+    add("--webhook-replies", settings.webhook_replies.to_string());
     add("--tls", settings.tls.to_string());
     if let Some(files) = &settings.tls_files {
         add("--tls-cert", files.certificate.display().to_string());
@@ -259,6 +261,10 @@ async fn watch_over(
             }
             () = &mut ready, if !announced && *orders.borrow() == Order::Run => {
                 announced = true;
+                // The nodes logged these while their output was not shown yet.
+                for warning in super::exposure::of_node(&clients[0]).await.unwrap_or_default() {
+                    tracing::warn!("{warning}");
+                }
                 banner(settings, plans);
                 say("ready");
             }

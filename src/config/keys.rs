@@ -124,6 +124,18 @@ pub const KEYS: &[Key] = &[
         "true",
         "`run`, `up`: `/webhooks/demo` takes what anybody posts who reaches it (`--no-demo-webhook`)",
     ),
+    key(
+        "webchat",
+        "open",
+        "Access to the chat page: `off`, `open` (a chat id grants access to that chat) or `signed` (each \
+         visitor gets a private identity)",
+    ),
+    key(
+        "webhook_replies",
+        "open",
+        "Access to the reply list of a signed webhook: `off`, `open` (anyone, unless the webhook has a \
+         `token`) or `signed` (requires the token or a signature)",
+    ),
     key("witness", "false", "`run`: votes and keeps the log, and runs no bot (`--witness`)"),
     key(
         "stop_within",

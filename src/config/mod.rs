@@ -26,6 +26,7 @@ pub use keys::{KEYS, Key, find};
 pub use providers::ProviderTable;
 
 use crate::tls;
+use crate::types::ChatAccess;
 
 /// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -356,6 +357,10 @@ pub struct Settings {
     pub snapshot_every_bytes: u64,
     /// Whether the demo's webhook takes messages.
     pub demo_webhook: bool,
+    /// Who may use the chat page.
+    pub webchat: ChatAccess,
+    /// Who may read the reply list of a signed webhook.
+    pub webhook_replies: ChatAccess,
     /// Whether it votes and keeps the log, and runs no bot.
     pub witness: bool,
     /// How long a stop waits for what runs.
@@ -411,6 +416,8 @@ impl Settings {
                 .unwrap_or(50_000) as u64,
             snapshot_every_bytes: layers.read("snapshot_every_bytes", bytes)?.unwrap_or(64 << 20),
             demo_webhook: layers.read("demo_webhook", boolean)?.unwrap_or(true),
+            webchat: layers.read("webchat", str::parse)?.unwrap_or_default(),
+            webhook_replies: layers.read("webhook_replies", str::parse)?.unwrap_or_default(),
             witness: layers.read("witness", boolean)?.unwrap_or(false),
             stop_within: duration(layers, "stop_within", "8s", WAIT)?,
             log: layers.read("log", filter)?.unwrap_or_else(|| "info,openraft=warn".to_owned()),

@@ -21,6 +21,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::error::ApiError;
+use crate::provider::json::expected;
 
 /// The longest a body may take to arrive: slower clients hold connections for nothing.
 const TIME_MAX: Duration = Duration::from_secs(30);
@@ -169,19 +170,6 @@ fn fault(error: &serde_json::Error, path: Option<String>) -> ApiError {
         Category::Syntax | Category::Io => "syntax error".to_owned(),
     };
     ApiError::Json { at, why }
-}
-
-/// Of a message like ``invalid type: string "secret", expected u64 at line 1 column 9`` what is
-/// said of the expectation.
-fn expected(message: &str) -> String {
-    let message = message.rsplit_once(" at line ").map_or(message, |(said, _)| said);
-    if message.starts_with("missing field `") || message.starts_with("duplicate field `") {
-        return message.to_owned();
-    }
-    match message.rsplit_once(", expected ") {
-        Some((_, expected)) if expected.len() <= 120 => format!("expected {expected}"),
-        _ => "a value of the wrong type".to_owned(),
-    }
 }
 
 #[cfg(test)]

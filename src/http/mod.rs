@@ -36,8 +36,10 @@ pub mod webchat;
 
 mod body;
 mod error;
+mod outage;
 mod remote;
 mod seldom;
+mod slow_bodies;
 
 #[cfg(test)]
 mod tests;

@@ -10,16 +10,16 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::{RawPathParams, Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode};
-use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 
 use super::body::BodyBudget;
 use super::error::ApiError;
 use super::gate::Gate;
-use super::{body, gate, webchat as chat_page};
+use super::slow_bodies::SlowBodies;
+use super::{body, descriptors, outage, webchat as chat_page};
 use crate::bot::Bot;
-use crate::provider::{Link, Webhook, WebhookRequest, webchat};
+use crate::provider::{ChatAccess, Link, Webhook, WebhookRequest, WebhookResponse, webchat};
 use crate::store::Store;
 
 impl Bot {
@@ -45,6 +45,11 @@ impl Bot {
     /// # }
     /// ```
     pub fn router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        for exposure in self.webhooks().iter().filter_map(|(_, hook)| hook.exposure()) {
+            tracing::warn!(
+                "unless your application restricts access to the bot's routes, {exposure}"
+            );
+        }
         let hooks = webhooks(Webhooks {
             hooks: self.webhooks().into_iter().collect(),
             link: self.link(),
@@ -53,8 +58,14 @@ impl Bot {
         if !self.has_provider(webchat::CHANNEL) {
             return hooks;
         }
-        hooks.merge(chat_page::mounted(self.store(), webchat::CHANNEL, self.link()))
+        hooks.merge(chat_page::mounted(self.store(), page_access(self), self.link()))
     }
+}
+
+/// The access mode of a bot's chat page provider.
+fn page_access(bot: &Bot) -> ChatAccess {
+    let hook = bot.webhooks().into_iter().find(|(id, _)| id == webchat::CHANNEL);
+    hook.map_or(ChatAccess::Open, |(_, hook)| hook.page_access())
 }
 
 /// Builds the public listener's router: the bot's webhooks and the chat page. The page can fail
@@ -67,7 +78,12 @@ pub fn router(bot: &Bot, page: chat_page::Options) -> Router {
     });
     let cors = chat_page::cors(page.nodes.clone());
     hooks
-        .merge(chat_page::router(bot.store(), page))
+        .merge(chat_page::router_with(
+            bot.store(),
+            page,
+            chat_page::usual_pages(),
+            page_access(bot),
+        ))
         .fallback(async || ApiError::NoRoute)
         .method_not_allowed_fallback(async || ApiError::Method)
         .layer(cors)
@@ -96,24 +112,42 @@ pub struct Webhooks {
 
 /// Returns a router that serves `/webhooks/{id}` and its subpaths for each provider.
 pub fn webhooks<S: Clone + Send + Sync + 'static>(webhooks: Webhooks) -> Router<S> {
+    // Chat pages may take three quarters of the connections. Slow bodies get half of the rest.
+    let slow_max = (descriptors::Budget::of(descriptors::limit()).public / 8).max(1);
+    let shared = Shared {
+        webhooks,
+        budget: BodyBudget::new(LARGE_BODIES_BYTES_MAX),
+        slow: SlowBodies::new(slow_max, LARGE_BODIES_BYTES_MAX / 2),
+        in_flight: Gate::new(WEBHOOKS_IN_FLIGHT_MAX),
+    };
     Router::new()
         .route("/webhooks/{provider}", any(handle))
         .route("/webhooks/{provider}/", any(handle))
         .route("/webhooks/{provider}/{*path}", any(handle))
-        .layer(from_fn_with_state(Gate::new(WEBHOOKS_IN_FLIGHT_MAX), gate::admit))
-        .with_state((Arc::new(webhooks), BodyBudget::new(LARGE_BODIES_BYTES_MAX)))
+        .with_state(Arc::new(shared))
+}
+
+struct Shared {
+    webhooks: Webhooks,
+    budget: BodyBudget,
+    slow: SlowBodies,
+    in_flight: Gate,
 }
 
 async fn handle(
-    State((webhooks, budget)): State<(Arc<Webhooks>, BodyBudget)>,
+    State(shared): State<Arc<Shared>>,
     params: RawPathParams,
     request: Request,
 ) -> Result<Response, ApiError> {
+    let Shared { webhooks, budget, slow, in_flight } = &*shared;
     let part = |name| params.iter().find(|(found, _)| *found == name).map(|(_, text)| text);
     let hook = part("provider").and_then(|id| webhooks.hooks.get(id)).ok_or(ApiError::NoRoute)?;
     let path = part("path").unwrap_or_default().to_owned();
     let (parts, raw) = request.into_parts();
-    let (body, _taken) = body::read_within(raw, WEBHOOK_BYTES_MAX, Some(&budget)).await?;
+    let read = |raw| body::read_within(raw, WEBHOOK_BYTES_MAX, Some(budget));
+    let (body, _taken) = slow.guard(raw, read).await?;
+    // Taken only now, so that a request that stalls in mid-body holds none.
+    let _place = in_flight.place()?;
     let headers = parts.headers.iter().filter_map(|(name, value)| {
         // A header that is not text is none a signature or an event type comes in.
         Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))
@@ -125,7 +159,14 @@ async fn handle(
         headers: headers.collect(),
         body,
     };
-    let answer = hook.handle(asked, &webhooks.link, &*webhooks.store).await;
+    let is_post = asked.method == "POST";
+    let store = &*webhooks.store;
+    let handled = hook.handle(asked, &webhooks.link, store);
+    respond(if is_post { outage::fail_fast(store, handled).await } else { handled.await })
+}
+
+/// Converts a provider's response.
+pub(super) fn respond(answer: WebhookResponse) -> Result<Response, ApiError> {
     let status = StatusCode::from_u16(answer.status).map_err(|_| ApiError::Defect)?;
     let mut response = (status, answer.body).into_response();
     let headers = response.headers_mut();

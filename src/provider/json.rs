@@ -53,6 +53,19 @@ fn without_halves(text: &str) -> String {
     whole
 }
 
+/// Returns the part of a serde message that names the missing field or the expected type. The rest of a message
+/// such as ``invalid type: string "secret", expected u64 at line 1 column 9`` quotes the input.
+pub(crate) fn expected(message: &str) -> String {
+    let message = message.rsplit_once(" at line ").map_or(message, |(problem, _)| problem);
+    if message.starts_with("missing field `") || message.starts_with("duplicate field `") {
+        return message.to_owned();
+    }
+    match message.rsplit_once(", expected ") {
+        Some((_, expected)) if expected.len() <= 120 => format!("expected {expected}"),
+        _ => "a value of the wrong type".to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};

@@ -73,7 +73,7 @@ mod encrypted;
 mod form;
 #[cfg(any(feature = "discord", feature = "email", feature = "meta", feature = "whatsapp-web"))]
 mod format;
-mod json;
+pub(crate) mod json;
 mod lease;
 mod link;
 #[cfg(feature = "meta")]
@@ -102,6 +102,9 @@ pub use receipt::{Receipt, ReceiptState};
 pub use reply::{Body, Reply, replies, room};
 pub(crate) use reply::{ContentBody, addressed, full_replies};
 pub use signature::Secret;
+pub(crate) use signature::{bearer, require_secret};
+
+pub use crate::types::ChatAccess;
 
 /// A secret shared by a provider and its platform. For the cluster's secret, see
 /// [`ClusterSecret`](crate::raft::ClusterSecret).
@@ -339,6 +342,12 @@ pub trait Provider: Send + Sync + 'static {
     /// change.
     fn capabilities(&self) -> Capabilities;
 
+    /// Checks the provider's settings, such as that no secret is empty. An error states the problem and the fix, and
+    /// makes [`BotBuilder::build`](crate::BotBuilder::build) fail. The default accepts any settings.
+    fn validate(&self) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Receives messages and passes them to `link` until [`Link::closing`] resolves, then returns
     /// [`Closed::Asked`].
     ///
@@ -451,6 +460,10 @@ impl<P: Provider + ?Sized> Provider for Arc<P> {
         (**self).capabilities()
     }
 
+    fn validate(&self) -> Result<(), String> {
+        (**self).validate()
+    }
+
     async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
         (**self).run(link).await
     }
@@ -531,6 +544,14 @@ pub struct WebhookRequest {
     pub body: bytes::Bytes,
 }
 
+impl WebhookRequest {
+    /// The token of the `Authorization: Bearer` header.
+    pub(crate) fn bearer(&self) -> Option<&str> {
+        let header = self.headers.iter().find(|(name, _)| name == "authorization");
+        header.and_then(|(_, value)| bearer(value))
+    }
+}
+
 /// The HTTP response to a [`WebhookRequest`].
 #[derive(Debug, Clone)]
 pub struct WebhookResponse {
@@ -554,4 +575,22 @@ pub trait Webhook: Send + Sync + 'static {
         link: &Link,
         store: &dyn crate::store::Store,
     ) -> WebhookResponse;
+
+    /// Describes what anyone can do here without credentials, and how to prevent it. The text is logged at startup
+    /// if the listener may be reachable from other machines. Defaults to `None`.
+    fn exposure(&self) -> Option<String> {
+        None
+    }
+
+    /// Returns the mode in which the chat page is served, if this is the chat page's webhook.
+    #[doc(hidden)]
+    fn page_access(&self) -> ChatAccess {
+        ChatAccess::Open
+    }
+
+    /// Returns this webhook with the `webhook_replies` setting applied, if the setting applies to it.
+    #[doc(hidden)]
+    fn with_reply_list(&self, _access: ChatAccess) -> Option<Arc<dyn Webhook>> {
+        None
+    }
 }

@@ -39,7 +39,7 @@ impl Secret {
     pub fn signed(&self, body: &[u8], signature: &str) -> bool {
         let digits = signature.strip_prefix("sha256=").unwrap_or(signature);
         match unhex(digits) {
-            Some(given) => self.mac(body).verify_slice(&given).is_ok(),
+            Some(given) => self.made(&[body], &given),
             None => false,
         }
     }
@@ -48,7 +48,7 @@ impl Secret {
     /// lengths differ.
     pub fn is(&self, token: &str) -> bool {
         let (own, given) = (Sha256::digest(&self.0), Sha256::digest(token));
-        own.ct_eq(&given).into()
+        !self.0.is_empty() && bool::from(own.ct_eq(&given))
     }
 
     /// HMAC-SHA256 of these parts, one after another.
@@ -58,7 +58,8 @@ impl Secret {
 
     /// Whether this is the HMAC-SHA256 of these parts.
     pub(crate) fn made(&self, parts: &[&[u8]], mac: &[u8]) -> bool {
-        self.mac_of(parts).verify_slice(mac).is_ok()
+        // Anyone can sign with an empty key, and a custom provider may not have rejected it.
+        !self.0.is_empty() && self.mac_of(parts).verify_slice(mac).is_ok()
     }
 
     /// The secret, for the other side to be told.
@@ -82,6 +83,22 @@ pub(crate) fn unhex(digits: &str) -> Option<Vec<u8>> {
     let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     let pairs = digits.as_bytes().chunks(2);
     pairs.map(|pair| Some(digit(*pair.first()?)? << 4 | digit(*pair.get(1)?)?)).collect()
+}
+
+/// Rejects a secret that is empty or only whitespace, which is what an unset variable often expands to.
+pub(crate) fn require_secret(name: &str, secret: &str) -> Result<(), String> {
+    if secret.trim().is_empty() {
+        return Err(format!(
+            "`{name}` is empty; set it, and check the variable or file it comes from"
+        ));
+    }
+    Ok(())
+}
+
+/// The token in the value of an `Authorization: Bearer` header.
+pub(crate) fn bearer(header: &str) -> Option<&str> {
+    let (scheme, token) = header.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
 #[cfg(test)]

@@ -19,6 +19,9 @@ impl BotBuilder {
         let mut providers: BTreeMap<String, Arc<dyn Provider>> = BTreeMap::new();
         for provider in &self.providers {
             let id = provider.id().to_owned();
+            if let Err(why) = provider.validate() {
+                faults.push(Fault::ProviderSettings { id: id.clone(), why });
+            }
             if let Err(error) = crate::types::check_name("provider ID", &id) {
                 faults.push(Fault::ProviderName { id, why: error.to_string() });
             } else if providers.insert(id.clone(), provider.clone()).is_some() {

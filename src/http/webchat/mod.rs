@@ -36,7 +36,8 @@ use tower_http::cors::{AllowOrigin, CorsLayer};
 use super::descriptors;
 use super::error::ApiError;
 use super::gate::Gate;
-use crate::provider::{ContentBody, Link, addressed};
+use crate::provider::webchat::{CHANNEL, Grant};
+use crate::provider::{ChatAccess, ContentBody, Link, addressed, bearer};
 use crate::store::{OutboxEntry, Store};
 use crate::types::ChatKey;
 
@@ -87,10 +88,14 @@ struct Chat {
     nodes: Arc<[Origin]>,
     end: End,
     pages: Gate,
+    access: ChatAccess,
 }
 
 /// Returns the router for `/`, `/chat`, `/webchat/events` and `/webchat/nodes`. Open pages may use
 /// at most half of the process's current file descriptor limit.
+///
+/// This serves the [open](ChatAccess::Open) page. To follow the mode of a bot's provider, use
+/// [`Bot::router`](crate::Bot::router) or [`public::router`](super::public::router).
 pub fn router<S: Clone + Send + Sync + 'static>(
     store: Arc<dyn Store>,
     options: Options,
@@ -98,7 +103,7 @@ pub fn router<S: Clone + Send + Sync + 'static>(
     router_within(store, options, usual_pages())
 }
 
-fn usual_pages() -> Gate {
+pub(super) fn usual_pages() -> Gate {
     Gate::new((descriptors::limit() / 2).max(1))
 }
 
@@ -108,23 +113,38 @@ pub fn router_within<S: Clone + Send + Sync + 'static>(
     options: Options,
     pages: Gate,
 ) -> Router<S> {
+    router_with(store, options, pages, ChatAccess::Open)
+}
+
+/// Like [`router_within`], in the given access mode.
+pub(crate) fn router_with<S: Clone + Send + Sync + 'static>(
+    store: Arc<dyn Store>,
+    options: Options,
+    pages: Gate,
+    access: ChatAccess,
+) -> Router<S> {
     let Options { channel, nodes, stop } = options;
+    // Only the page's own channel has identities.
+    let channel = if access == ChatAccess::Signed { CHANNEL.to_owned() } else { channel };
     let end = End::Listener(stop);
-    routes(Chat { store, channel: channel.into(), nodes: nodes.into(), end, pages })
+    routes(Chat { store, channel: channel.into(), nodes: nodes.into(), end, pages, access })
 }
 
 /// As [`router`], for a program that mounts the page: it knows no other node, and its streams end
 /// with the bot.
 pub(super) fn mounted<S: Clone + Send + Sync + 'static>(
     store: Arc<dyn Store>,
-    channel: &str,
+    access: ChatAccess,
     bot: Link,
 ) -> Router<S> {
     let (nodes, end, pages) = (Arc::default(), End::Bot(bot), usual_pages());
-    routes(Chat { store, channel: channel.into(), nodes, end, pages })
+    routes(Chat { store, channel: CHANNEL.into(), nodes, end, pages, access })
 }
 
 fn routes<S: Clone + Send + Sync + 'static>(chat: Chat) -> Router<S> {
+    if chat.access == ChatAccess::Off {
+        return Router::new();
+    }
     Router::new()
         .route("/", get(page))
         .route("/chat", get(page))
@@ -142,7 +162,7 @@ pub fn cors(nodes: Vec<Origin>) -> CorsLayer {
     CorsLayer::new()
         .allow_origin(allowed)
         .allow_methods([Method::GET, Method::POST])
-        .allow_headers([header::CONTENT_TYPE])
+        .allow_headers([header::CONTENT_TYPE, header::AUTHORIZATION])
         .max_age(Duration::from_secs(600))
 }
 
@@ -163,7 +183,8 @@ async fn page(State(chat): State<Chat>, inner: Uri, OriginalUri(asked): Original
         (X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
         (CACHE_CONTROL, "no-cache".to_owned()),
     ];
-    (headers, Html(PAGE)).into_response()
+    let page = PAGE.replacen("{access}", &chat.access.to_string(), 1);
+    (headers, Html(page)).into_response()
 }
 
 /// `chat` below this address, told from there: a proxy in front may have taken off the beginning of
@@ -176,7 +197,7 @@ fn below(asked: &Uri) -> String {
 
 async fn nodes(State(chat): State<Chat>) -> impl IntoResponse {
     let nodes: Vec<String> = chat.nodes.iter().map(Origin::to_string).collect();
-    Json(json!({ "channel": &*chat.channel, "nodes": nodes }))
+    Json(json!({ "channel": &*chat.channel, "nodes": nodes, "access": chat.access.to_string() }))
 }
 
 #[derive(Debug, Deserialize)]
@@ -184,6 +205,8 @@ struct Subscribe {
     chat: String,
     #[serde(default)]
     after: u64,
+    /// For clients that cannot set headers, such as `EventSource`.
+    token: Option<String>,
 }
 
 /// `GET /webchat/events?chat=C&after=N`: the replies of the chat with a number above `after`, those
@@ -194,10 +217,18 @@ async fn events(
     query: Result<Query<Subscribe>, axum::extract::rejection::QueryRejection>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let Query(Subscribe { chat: name, after }) =
+    let Query(Subscribe { chat: name, after, token }) =
         query.map_err(|error| ApiError::Query { why: error.body_text() })?;
     let key = ChatKey::new(&*chat.channel, name);
     key.check()?;
+    if &*chat.channel == CHANNEL {
+        let header = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+        let token = header.and_then(bearer).or(token.as_deref());
+        let grant = Grant::of(token, chat.access, &*chat.store).await;
+        if let Err(response) = grant.and_then(|grant| grant.check(&key.chat, None)) {
+            return super::public::respond(response);
+        }
+    }
     let resumed = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
     let after = resumed.map_or(after, |resumed: u64| resumed.max(after));
     let crowded = ApiError::Crowded { what: "open chat pages", max: chat.pages.max() };

@@ -101,6 +101,10 @@ impl Provider for Discord {
         Capabilities { exclusive_session: true, listed: 0, sends: true }
     }
 
+    fn validate(&self) -> Result<(), String> {
+        super::require_secret("token", &self.token)
+    }
+
     async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
         *self.link.lock() = Some(link.clone());
         self.interactions.begin();

@@ -73,6 +73,16 @@ impl Provider for Email {
         Capabilities { exclusive_session: self.source.is_some(), listed: 0, sends: true }
     }
 
+    fn validate(&self) -> Result<(), String> {
+        let mut servers = self.source.iter().map(|source| &source.server).chain(&self.smtp);
+        servers.try_for_each(|server| match &server.login {
+            Some((_, server::Login::Password(password))) => {
+                super::require_secret("password", password)
+            }
+            Some((_, server::Login::Token(_))) | None => Ok(()),
+        })
+    }
+
     async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
         *self.link.lock() = Some(link.clone());
         match &self.source {

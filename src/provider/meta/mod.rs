@@ -203,6 +203,12 @@ impl Provider for Meta {
         Capabilities { exclusive_session: false, listed: 0, sends: true }
     }
 
+    fn validate(&self) -> Result<(), String> {
+        super::require_secret("app_secret", &self.app_secret.text())?;
+        super::require_secret("verify_token", &self.verify_token.text())?;
+        self.accounts.values().try_for_each(|token| super::require_secret("access_token", &token.0))
+    }
+
     async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
         link.closing().await;
         Ok(Closed::Asked)

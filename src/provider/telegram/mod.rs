@@ -76,6 +76,13 @@ impl Provider for Telegram {
         Capabilities { exclusive_session: self.webhook.is_none(), listed: 0, sends: true }
     }
 
+    fn validate(&self) -> Result<(), String> {
+        super::require_secret("token", &self.token)?;
+        self.webhook
+            .iter()
+            .try_for_each(|(_, secret)| super::require_secret("secret", &secret.text()))
+    }
+
     async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
         self.learn_name();
         match &self.webhook {

@@ -5,21 +5,24 @@
 //! every node, so the page can resume on any node without missing or repeating a reply.
 //! [`http::webchat`](crate::http::webchat) serves the page and its stream.
 
+mod guarded;
+mod identity;
+
 use std::sync::Arc;
 
 use async_trait::async_trait;
 
 use super::link::Link;
-use super::reply::FILES;
-use super::webhook::files;
-use super::webhook::post::{ErrorBody, take_post};
 use super::{
     Capabilities, Closed, Delivery, Provider, ProviderError, SendError, SentId, Webhook,
     WebhookRequest, WebhookResponse,
 };
 use crate::content::Platform;
 use crate::store::Store;
-use crate::types::ChatKey;
+use crate::types::{ChatAccess, ChatKey};
+
+pub use guarded::GuardedWebchat;
+pub(crate) use identity::Grant;
 
 /// The provider's id, which is the `channel` in its chat keys.
 pub const CHANNEL: &str = "webchat";
@@ -73,16 +76,10 @@ impl Webhook for Webchat {
         link: &Link,
         store: &dyn Store,
     ) -> WebhookResponse {
-        match (request.method.as_str(), request.path.trim_matches('/')) {
-            ("POST", "" | "messages") => take_post(CHANNEL, &request.body, link).await,
-            ("GET", path) if path.starts_with(FILES) => {
-                files::file(&path[FILES.len()..], store).await
-            }
-            _ => ErrorBody::new(
-                "not_found",
-                "route not found; POST {id, chat, text} to the webhook's root",
-            )
-            .at(404),
-        }
+        Self::with_access(ChatAccess::Open).handle(request, link, store).await
+    }
+
+    fn exposure(&self) -> Option<String> {
+        Self::with_access(ChatAccess::Open).exposure()
     }
 }

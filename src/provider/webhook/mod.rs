@@ -14,6 +14,7 @@
 //! The reply list covers the whole chat, unless `participant` restricts it to the replies to one
 //! participant.
 
+mod access;
 pub(crate) mod files;
 pub(crate) mod mapping;
 pub(crate) mod outward;
@@ -22,7 +23,7 @@ pub(crate) mod signing;
 pub(crate) mod sources;
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -37,7 +38,7 @@ use super::{
 };
 use crate::content::{Content, File, Platform};
 use crate::store::Store;
-use crate::types::ChatKey;
+use crate::types::{ChatAccess, ChatKey};
 
 pub use mapping::{Mapping, PathError};
 use outward::ReplyTo;
@@ -73,6 +74,7 @@ pub struct WebhookProvider {
     roots: Vec<Vec<u8>>,
     signed: Option<(Signing, Secret)>,
     token: Option<Secret>,
+    reply_list: ChatAccess,
     mapping: Option<Mapping>,
     files: Sources,
 }
@@ -88,6 +90,7 @@ impl WebhookProvider {
             roots: Vec::new(),
             signed: None,
             token: None,
+            reply_list: ChatAccess::Open,
             mapping: None,
             files: Sources::default(),
         }
@@ -201,6 +204,10 @@ impl Provider for WebhookProvider {
         Capabilities { exclusive_session: false, listed: LISTED, sends }
     }
 
+    fn validate(&self) -> Result<(), String> {
+        self.validate_access()
+    }
+
     async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
         link.closing().await;
         Ok(Closed::Asked)
@@ -239,15 +246,23 @@ impl Provider for WebhookProvider {
 
 #[async_trait]
 impl Webhook for WebhookProvider {
+    fn exposure(&self) -> Option<String> {
+        self.open_access()
+    }
+
+    fn with_reply_list(&self, access: ChatAccess) -> Option<Arc<dyn Webhook>> {
+        let applies = self.signed.is_some() && self.reply_list == ChatAccess::Open;
+        applies.then(|| Arc::new(self.clone().reply_list(access)) as Arc<dyn Webhook>)
+    }
+
     async fn handle(
         &self,
         request: WebhookRequest,
         link: &Link,
         store: &dyn Store,
     ) -> WebhookResponse {
-        if !self.admits(&request) {
-            return ErrorBody::new("bad_signature", "missing or invalid signature or token")
-                .at(401);
+        if let Err(response) = self.authorize(&request) {
+            return response;
         }
         if let Some(answer) = self.challenged(&request) {
             return answer;
@@ -299,21 +314,6 @@ impl WebhookProvider {
         (body.get("type")? == "url_verification").then_some(())?;
         let challenge = body.get("challenge")?;
         Some(post::json(200, &serde_json::json!({ "challenge": challenge })))
-    }
-
-    /// Whether a request comes from whom it should; asked before anything of it is parsed.
-    fn admits(&self, request: &WebhookRequest) -> bool {
-        // A question has no body to sign.
-        if let Some((signing, secret)) = self.signed.as_ref().filter(|_| request.method != "GET") {
-            return signing.admits(secret, request, SystemTime::now());
-        }
-        // Without a token it is asked by whoever is let through to the listener.
-        let Some(token) = &self.token else { return true };
-        let shown = request.headers.iter().find(|(name, _)| name == "authorization");
-        let shown = shown.and_then(|(_, value)| value.split_once(' '));
-        shown.is_some_and(|(scheme, shown)| {
-            scheme.eq_ignore_ascii_case("bearer") && token.is(shown.trim())
-        })
     }
 
     async fn take_mapped(

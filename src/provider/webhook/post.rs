@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::content::{Choice, Contact, File, Location, Media, Received};
-use crate::provider::json::mended;
+use crate::provider::json::{expected, mended};
 use crate::provider::link::Link;
 use crate::provider::{DeliverError, WebhookRequest, WebhookResponse};
 use crate::types::{ChatKey, Message};
@@ -122,6 +122,16 @@ pub(crate) fn unavailable(why: String, retry_after: Duration) -> WebhookResponse
 /// Responds with 200 after the commit, 400 with the JSON path if the body is invalid, 413 if it is
 /// too large, or 503 if the cluster cannot commit.
 pub async fn take_post(channel: &str, body: &[u8], link: &Link) -> WebhookResponse {
+    take_post_if(channel, body, link, |_| Ok(())).await
+}
+
+/// Like [`take_post`], if `allow` accepts the message's chat. Its error is the response.
+pub(crate) async fn take_post_if(
+    channel: &str,
+    body: &[u8],
+    link: &Link,
+    allow: impl FnOnce(&ChatKey) -> Result<(), WebhookResponse>,
+) -> WebhookResponse {
     let mut posted: FullPost = match decode(body) {
         Ok(posted) => posted,
         Err(response) => return response,
@@ -129,6 +139,9 @@ pub async fn take_post(channel: &str, body: &[u8], link: &Link) -> WebhookRespon
     let received = posted.received();
     let mut chat = ChatKey::new(channel, posted.chat);
     chat.participant = posted.participant;
+    if let Err(response) = allow(&chat) {
+        return response;
+    }
     let mut message = Message::text(posted.id, chat, posted.text);
     message.lang = posted.lang;
     let message = message.with_received(&received);
@@ -182,13 +195,13 @@ fn decode_exactly<T: DeserializeOwned>(body: &[u8]) -> Result<T, WebhookResponse
 
 /// Says where the fault is and of what kind, and nothing of the content (guarantee M1).
 fn undecodable(path: &str, error: &serde_json::Error) -> WebhookResponse {
-    let kind = match error.classify() {
-        serde_json::error::Category::Data => "has a missing or mistyped field",
-        serde_json::error::Category::Eof => "ends unexpectedly",
-        _ => "is not valid JSON",
+    let problem = match error.classify() {
+        serde_json::error::Category::Data => expected(&error.to_string()),
+        serde_json::error::Category::Eof => "unexpected end of JSON".to_owned(),
+        _ => "not JSON".to_owned(),
     };
     let place = format!("line {}, column {}", error.line(), error.column());
-    ErrorBody::new("undecodable", format!("the body {kind} at {path} ({place})")).at(400)
+    ErrorBody::new("undecodable", format!("invalid body at {path} ({place}): {problem}")).at(400)
 }
 
 #[cfg(test)]

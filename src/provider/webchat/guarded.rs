@@ -1,0 +1,111 @@
+//! The chat page's provider with a chosen [`ChatAccess`], and the routes of its webhook.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+
+use super::identity::{self, Grant};
+use super::{CHANNEL, Webchat};
+use crate::content::Platform;
+use crate::provider::reply::FILES;
+use crate::provider::webhook::files;
+use crate::provider::webhook::post::{ErrorBody, json, take_post_if};
+use crate::provider::{
+    Capabilities, Closed, Delivery, Link, Provider, ProviderError, SendError, SentId, Webhook,
+    WebhookRequest, WebhookResponse,
+};
+use crate::store::Store;
+use crate::types::ChatAccess;
+
+/// The chat page's provider, as returned by [`Webchat::with_access`].
+#[derive(Debug, Clone, Copy)]
+pub struct GuardedWebchat(ChatAccess);
+
+impl Webchat {
+    /// Returns the provider with the given access mode. Plain `Webchat` is [`ChatAccess::Open`].
+    ///
+    /// With [`ChatAccess::Signed`], the page requests an identity from `POST /webhooks/webchat/identity`, and each
+    /// visitor can only read and write the chat of that identity. The signing key is in the bot's store, so an
+    /// identity is valid on every replica.
+    ///
+    /// Programs that use [`botmesh::run`](crate::run()) choose the mode with the `webchat` setting instead.
+    ///
+    /// ```
+    /// use botmesh::provider::ChatAccess;
+    /// use botmesh::provider::webchat::Webchat;
+    ///
+    /// let bot = botmesh::Bot::builder().provider(Webchat::with_access(ChatAccess::Signed));
+    /// ```
+    pub fn with_access(access: ChatAccess) -> GuardedWebchat {
+        GuardedWebchat(access)
+    }
+}
+
+#[async_trait]
+impl Provider for GuardedWebchat {
+    fn id(&self) -> &str {
+        CHANNEL
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Webchat.capabilities()
+    }
+
+    async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
+        Webchat.run(link).await
+    }
+
+    async fn send(&self, delivery: &Delivery) -> Result<SentId, SendError> {
+        Webchat.send(delivery).await
+    }
+
+    fn platform(&self) -> Platform {
+        Webchat.platform()
+    }
+
+    fn webhook(&self) -> Option<Arc<dyn Webhook>> {
+        Some(Arc::new(*self))
+    }
+}
+
+#[async_trait]
+impl Webhook for GuardedWebchat {
+    async fn handle(
+        &self,
+        request: WebhookRequest,
+        link: &Link,
+        store: &dyn Store,
+    ) -> WebhookResponse {
+        let not_found = |message| ErrorBody::new("not_found", message).at(404);
+        match (request.method.as_str(), request.path.trim_matches('/')) {
+            _ if self.0 == ChatAccess::Off => not_found("the chat page is turned off"),
+            ("POST", "" | "messages") => match Grant::of(request.bearer(), self.0, store).await {
+                Ok(grant) => {
+                    take_post_if(CHANNEL, &request.body, link, |chat| {
+                        grant.check(&chat.chat, chat.participant.as_deref())
+                    })
+                    .await
+                }
+                Err(response) => response,
+            },
+            ("POST", "identity") if self.0 == ChatAccess::Signed => {
+                let issued = identity::issue(store).await;
+                issued.map_or_else(|response| response, |identity| json(200, &identity))
+            }
+            ("GET", path) if path.starts_with(FILES) => {
+                files::file(&path[FILES.len()..], store).await
+            }
+            _ => not_found("unknown path: POST {id, chat, text} to /webhooks/webchat"),
+        }
+    }
+
+    fn exposure(&self) -> Option<String> {
+        let warning = "the chat page is open: anyone who knows a chat id can read and write that chat; set \
+                       webchat = \"signed\" or \"off\" (in code: Webchat::with_access)";
+        (self.0 == ChatAccess::Open).then(|| warning.to_owned())
+    }
+
+    fn page_access(&self) -> ChatAccess {
+        self.0
+    }
+}
