@@ -1,4 +1,4 @@
-//! The `botmesh` binary: parse the command line, run, exit with the code of what happened.
+//! The `botmesh` binary: the demo bot and the subcommands that administer a cluster.
 
 /// glibc's allocator costs an eighth of the processor under load.
 #[cfg(feature = "mimalloc")]

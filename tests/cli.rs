@@ -4,12 +4,15 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod cli {
+    mod app;
     mod bench;
     mod chat;
     mod copies;
     mod deploy;
     mod hosts;
     mod inbox;
+    mod reference;
+    mod settings;
     mod supervise;
 }
 

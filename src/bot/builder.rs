@@ -333,6 +333,13 @@ impl BotBuilder {
         self
     }
 
+    /// Removes and returns the store and the coordination, for a caller that supplies its own.
+    pub(crate) fn take_store_and_coordination(
+        &mut self,
+    ) -> (Option<Arc<dyn Store>>, Option<Coordination>) {
+        (self.store.take(), self.coordination.take())
+    }
+
     /// Validates the configuration and builds the bot.
     ///
     /// # Errors

@@ -1,5 +1,5 @@
-//! What can be typed. Values are taken as text and checked by [`crate::config`], so that a flag, a
-//! variable and a line of the file meet the same rules and the same words.
+//! The subcommands and their arguments. Values stay text until [`crate::config`] parses them, so that
+//! flags, variables and the file follow the same rules. `help` completes the help texts.
 
 use std::path::PathBuf;
 
@@ -8,28 +8,25 @@ use clap::{Args, Parser, Subcommand};
 use super::backup::{BackupArgs, RecoverArgs, RestoreArgs};
 use super::bench::args::Measurement;
 use super::encryption::CertificatesArgs;
-use super::failure::{EXIT_CODES, Failure};
+use super::failure::Failure;
 use super::node_args::{CallArgs, LeaveArgs, RunArgs, TuningArgs};
 use super::nodes::{DrainArgs, ReplaceArgs};
 use super::operate::{CanStopArgs, ChatArgs, ChatVerb, Dead, TopArgs};
-use crate::config::{KEYS, Layers};
+use crate::config::Layers;
 
-/// The command line.
+// No doc comment: clap would use it as the help text.
 #[derive(Debug, Parser)]
-#[command(
-    name = "botmesh",
-    version,
-    about = "Chat bots that form their own Raft group",
-    long_about = "Chat bots that form their own Raft group: no message lost, doubled or reordered \
-                  when one of them dies, and no database to run.",
-    after_long_help = after_help(),
-    propagate_version = true
-)]
+#[command(propagate_version = true)]
 pub(crate) struct Cli {
-    /// TOML file with settings; variables and flags win over it
-    #[arg(long, global = true, value_name = "FILE", env = "BOTMESH_CONFIG")]
+    /// Configuration file in TOML; environment variables and flags override it
+    #[arg(
+        long,
+        global = true,
+        value_name = "FILE",
+        env = "BOTMESH_CONFIG",
+        hide_env_values = true
+    )]
     pub(crate) config: Option<PathBuf>,
-    /// What to log: error, warn, info, debug, trace, or a filter such as botmesh::raft=debug
     #[arg(long, global = true, value_name = "LEVEL")]
     log: Option<String>,
     #[command(subcommand)]
@@ -39,55 +36,55 @@ pub(crate) struct Cli {
 /// The verbs.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Start a whole group on this machine, with the demo bot
+    /// Start a local cluster for development, with all nodes on this machine
     Up(UpArgs),
-    /// Run one node with the demo bot
+    /// Run one node of a cluster
     Run(RunArgs),
-    /// Talk to the bot in this terminal: no port, no account, nothing stored
+    /// Chat with the bot in this terminal, without opening a port or storing anything
     Chat(ChatArgs),
-    /// Run any bot's command as a child: report its death to the group, start it again
+    /// Run a command, report its exit to the cluster for fast failover, and restart it
     Supervise(SuperviseArgs),
-    /// Measure on this machine, with processes of its own
+    /// Run benchmarks against a temporary cluster on this machine
     Bench {
         #[command(subcommand)]
         what: Measurement,
     },
-    /// Run one node that joins the group of a member: short for `run --join MEMBER`
+    /// Run one node and join an existing cluster (short for `run --join MEMBER`)
     Join(JoinArgs),
-    /// Take a node out of the group for good
+    /// Remove a node from the cluster permanently
     Leave(LeaveArgs),
-    /// Put a new node in the place of a dead one
+    /// Replace a failed node with a new one
     Replace(ReplaceArgs),
-    /// Hand Raft leadership to another voter
+    /// Transfer Raft leadership to another voter
     YieldLeader(CallArgs),
-    /// Show nodes, sessions, leads and turns as one node sees them
+    /// Show the nodes, sessions, leads and turns of the cluster
     Status(CallArgs),
-    /// Print a link that opens the console in a browser, once
+    /// Print a single-use login link for the web console
     Console(CallArgs),
-    /// The same as status, kept up to date
+    /// Show the status of the cluster and refresh it continuously
     Top(TopArgs),
-    /// Look for what a node on this machine would suffer from
+    /// Check this machine's disk, limits, ports, clock and connections to other nodes
     Doctor(CallArgs),
-    /// Write certificates of the group for a program that is no node, such as curl
+    /// Write TLS certificates for an external client, such as curl
     Certificates(CertificatesArgs),
-    /// Messages and replies that were given up
+    /// List, retry or drop dead-lettered messages and undelivered replies
     #[command(subcommand)]
     Dead(Dead),
-    /// Say whether the group goes on without a node: exit code 0, else 6
+    /// Check whether a node can be stopped safely (exit code 0 if so, otherwise 6)
     CanStop(CanStopArgs),
-    /// Have a node hand on what it does, and say when it may be stopped
+    /// Move a node's work to other nodes, and wait until it can be stopped
     Drain(DrainArgs),
-    /// Have a node write a snapshot of its state at once
+    /// Write a snapshot of a node's state now
     Snapshot(CallArgs),
-    /// Write a copy of the whole group to a file, while it runs
+    /// Back up a running cluster to a file
     Backup(BackupArgs),
-    /// Make a new group of a backup: its first member, in an empty directory
+    /// Create the first node of a new cluster from a backup, in an empty data directory
     Restore(RestoreArgs),
-    /// Make a new group of a member that is left over, where a majority is lost for good
+    /// Create a new cluster from a surviving node after permanent quorum loss
     Recover(RecoverArgs),
-    /// Print the completion script of a shell
+    /// Print a shell completion script
     Completions {
-        /// Which shell
+        /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
 }
@@ -95,30 +92,24 @@ pub(crate) enum Verb {
 /// `up`.
 #[derive(Debug, Args)]
 pub(crate) struct UpArgs {
-    /// How many nodes, 1 to 9
     #[arg(long, value_name = "N")]
     nodes: Option<String>,
-    /// Where data goes; node i keeps its own in DIR/n{i}/
     #[arg(long, value_name = "DIR")]
     dir: Option<String>,
-    /// First public listener (webhooks, chat page); node i adds i - 1 to the port
     #[arg(long, value_name = "ADDR")]
     public: Option<String>,
-    /// First cluster listener (peers, operators); node i adds i - 1 to the port
     #[arg(long, value_name = "ADDR")]
     cluster: Option<String>,
-    /// How long a silent replica keeps its chats
     #[arg(long, value_name = "TIME")]
     lease: Option<String>,
-    /// Where the demo webhook POSTs its replies
     #[arg(long, value_name = "URL")]
     reply_url: Option<String>,
-    /// Give each message a turn of its own, also where nobody else wants its chat
+    /// Release a chat after each message, even if no other replica needs it
     #[arg(long)]
     no_sticky: bool,
     #[command(flatten)]
     tuning: TuningArgs,
-    /// Leave a node that ended down
+    /// Do not restart a node that exits
     #[arg(long)]
     no_restart: bool,
     #[command(flatten)]
@@ -128,26 +119,29 @@ pub(crate) struct UpArgs {
 /// What `up` and `supervise` do about deaths.
 #[derive(Debug, Args)]
 pub(crate) struct WatchArgs {
-    /// Send no death reports: what a dead process held waits for its lease
+    /// Do not report exits to the cluster, so failover waits for the lease to expire
     #[arg(long)]
     no_supervise: bool,
-    /// Kill a process that is stopped or shows no life for this long, or `off`
     #[arg(long, value_name = "TIME")]
+    hang_timeout: Option<String>,
+    #[arg(long, hide = true)]
     hang_kill: Option<String>,
 }
 
 /// `supervise`.
 #[derive(Debug, Args)]
 pub(crate) struct SuperviseArgs {
-    /// Leave the command down once it has ended, and end with its exit code
+    /// Do not restart the command; exit with its exit code
     #[arg(long)]
     no_restart: bool,
     #[command(flatten)]
     watch: WatchArgs,
-    /// How long one step may run: so long the command may take to stop, and 20 s more
+    /// The command's step timeout; it is killed if shutdown takes 20s longer than this [default: 1m]
     #[arg(long, value_name = "TIME")]
+    step_timeout: Option<String>,
+    #[arg(long, hide = true)]
     settle: Option<String>,
-    /// The command and its arguments
+    /// Command to run, with its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     pub(crate) command: Vec<String>,
 }
@@ -155,7 +149,7 @@ pub(crate) struct SuperviseArgs {
 /// `join`.
 #[derive(Debug, Args)]
 pub(crate) struct JoinArgs {
-    /// Cluster address of any member of the group
+    /// Cluster address of any node of the cluster to join
     #[arg(value_name = "MEMBER")]
     pub(crate) member: String,
     #[command(flatten)]
@@ -225,6 +219,7 @@ impl UpArgs {
 impl WatchArgs {
     fn layer(&self, layers: &mut Layers) {
         layers.flag("supervise", self.no_supervise.then(|| "false".to_owned()));
+        layers.flag("hang_timeout", self.hang_timeout.clone());
         layers.flag("hang_kill", self.hang_kill.clone());
     }
 }
@@ -232,6 +227,7 @@ impl WatchArgs {
 impl SuperviseArgs {
     fn layer(&self, layers: &mut Layers) {
         layers.flag("restart", self.no_restart.then(|| "false".to_owned()));
+        layers.flag("step_timeout", self.step_timeout.clone());
         layers.flag("settle", self.settle.clone());
         self.watch.layer(layers);
     }
@@ -245,25 +241,10 @@ fn variables() -> Result<Vec<(String, String)>, Failure> {
             continue;
         };
         let Some(value) = value.to_str() else {
-            let why = format!("the variable {name} holds what is not UTF-8; write it in UTF-8");
+            let why = format!("the environment variable {name} is not valid UTF-8");
             return Err(Failure::Usage(why));
         };
         variables.push((name.to_owned(), value.to_owned()));
     }
     Ok(variables)
-}
-
-/// The end of `--help`: settings and exit codes.
-fn after_help() -> String {
-    let mut text = String::from(
-        "Settings (key of the file; flag --KEY with '-' for '_'; variable BOTMESH_KEY):\n",
-    );
-    for key in KEYS {
-        text.push_str(&format!("  {:<17} {} [{}]\n", key.name, key.meaning, key.default));
-    }
-    text.push_str("\nExit codes:\n");
-    for (code, meaning) in EXIT_CODES {
-        text.push_str(&format!("  {code:<4} {meaning}\n"));
-    }
-    text
 }

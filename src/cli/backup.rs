@@ -42,7 +42,6 @@ pub(crate) struct RecoverArgs {
     /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
-    /// File with the cluster secret; DIR/secret by default
     #[arg(long, value_name = "FILE")]
     secret_file: Option<String>,
     #[command(flatten)]

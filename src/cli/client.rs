@@ -9,10 +9,11 @@ use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::node_args::{CallArgs, LeaveArgs};
+use super::output::escape_line;
 use super::{encryption, secret};
 use crate::config::{HostPort, Settings};
 use crate::raft::storage::large_file::LargeFile;
-use crate::raft::{Role, Secret, Status};
+use crate::raft::{Secret, Status};
 use crate::tls::{Tls, client as tls};
 use crate::types::NodeId;
 
@@ -50,6 +51,11 @@ impl Client {
         // Its errors are printed at the end.
         let options = tls::Options { logs: false, ..tls::Options::new(CONNECT) };
         Self { address, secret, http: tls::Client::new(tls, options) }
+    }
+
+    /// Returns a client for another node of the same cluster.
+    pub(crate) fn at(&self, address: HostPort) -> Self {
+        Self { address, ..self.clone() }
     }
 
     /// Whether the node says it is ready.
@@ -197,12 +203,6 @@ impl Client {
     }
 }
 
-/// `botmesh status`.
-pub(crate) async fn show_status(settings: &Settings, args: &CallArgs) -> Result<String, Failure> {
-    let (status, value) = Client::new(settings)?.status().await?;
-    Ok(if args.json { pretty(&value) } else { table(&status) })
-}
-
 /// `botmesh yield-leader`.
 pub(crate) async fn yield_leader(settings: &Settings, args: &CallArgs) -> Result<String, Failure> {
     let answer = Client::new(settings)?.change("/cluster/yield-leader", json!({})).await?;
@@ -263,77 +263,14 @@ pub(crate) fn pretty(value: &Value) -> String {
     serde_json::to_string_pretty(value).unwrap_or_default()
 }
 
-pub(crate) fn table(status: &Status) -> String {
-    let or_none = |id: Option<u64>| id.map_or("-".to_owned(), |id| id.to_string());
-    let mut text = format!(
-        "cluster {}  term {}  leader {}\nseen by {} (node {}, {}): applied {}, committed {}\n\n",
-        status.cluster_id.as_deref().unwrap_or("-"),
-        status.term,
-        or_none(status.leader),
-        status.name,
-        or_none(status.node_id),
-        word(status.role),
-        status.applied,
-        status.committed,
-    );
-    let nodes = status.nodes.iter().map(|node| {
-        let reachable = if node.reachable { "yes" } else { "no" };
-        let role = word(node.role);
-        [
-            node.id.to_string(),
-            node.name.clone(),
-            role.into(),
-            reachable.into(),
-            node.address.clone(),
-        ]
-    });
-    text += &columns(&["NODE", "NAME", "ROLE", "REACHABLE", "ADDRESS"], nodes);
-    if let Some(stands) = status.stands() {
-        text += &format!("\n{stands}\n");
-    }
-    let old = status.nodes.iter().filter(|node| {
-        node.level.is_some_and(|level| status.nodes.iter().any(|other| other.level > Some(level)))
-    });
-    for node in old {
-        text += &format!("node {} runs an older version than other nodes\n", node.id);
-    }
-    text.push('\n');
-    let sessions = status.sessions.iter().map(|session| {
-        let mut valid = format!("{:.1} s", session.valid_ms as f64 / 1000.0);
-        if let Some(other) = session.shared_with {
-            valid += &format!("  (replica id shared with {other})");
-        }
-        let incarnation = session.incarnation.to_string();
-        let node = or_none(Some(session.node_id).filter(|node| *node != 0));
-        [session.replica.clone(), incarnation, node, valid]
-    });
-    text += &columns(&["REPLICA", "INCARNATION", "NODE", "VALID"], sessions);
-    if !status.leads.is_empty() {
-        text.push('\n');
-        let leads = status.leads.iter();
-        let leads =
-            leads.map(|lead| [lead.name.clone(), lead.holder.to_string(), lead.fence.to_string()]);
-        text += &columns(&["LEAD", "HOLDER", "FENCING TOKEN"], leads);
-    }
-    text + &format!("\nturns: {} held, {} waiting\n", status.turns.held, status.turns.waiting)
-}
-
-fn word(role: Role) -> &'static str {
-    match role {
-        Role::Leader => "leader",
-        Role::Follower => "follower",
-        Role::Learner => "learner",
-        Role::Candidate => "candidate",
-    }
-}
-
 /// Left-aligned columns, as wide as their widest cell.
 pub(crate) fn columns<const N: usize>(
     head: &[&str; N],
     rows: impl Iterator<Item = [String; N]>,
 ) -> String {
     let mut table = vec![head.map(str::to_owned)];
-    table.extend(rows);
+    // A line break in a cell could pass for another row.
+    table.extend(rows.map(|row| row.map(|cell| escape_line(&cell))));
     let width = |column: usize| {
         table.iter().map(|row| row[column].chars().count()).max().unwrap_or_default()
     };
@@ -358,33 +295,5 @@ mod tests {
         let told = client.in_time(PIECE, std::future::pending::<()>()).await.unwrap_err();
         assert!(matches!(&told, Failure::NoAnswer(why) if why.contains("60 s")), "{told}");
         assert_eq!(client.in_time(PIECE, async { 7 }).await.unwrap(), 7);
-    }
-
-    #[test]
-    fn n4_the_table_shows_what_the_status_says() {
-        let status = json!({
-            "cluster_id": "c0ffee", "node_id": 2, "name": "n2", "role": "follower", "term": 4,
-            "leader": null, "applied": 17, "committed": 18, "state_marks": [],
-            "nodes": [
-                {"id": 1, "name": "n1", "address": "127.0.0.1:9101", "role": "leader",
-                 "reachable": false, "level": 1},
-                {"id": 12, "name": "n2", "address": "127.0.0.1:9102", "role": "follower",
-                 "reachable": true, "level": 2}
-            ],
-            "sessions": [{"replica": "r", "incarnation": 5, "node_id": 2, "valid_ms": 14300,
-                          "shared_with": 4}],
-            "leads": [{"name": "job", "holder": 5, "fence": 9}],
-            "turns": {"held": 3, "waiting": 1}
-        });
-        let table = super::table(&Status::deserialize(&status).unwrap());
-        assert!(table.contains("term 4  leader -"), "{table}");
-        assert!(table.contains("\n1     n1    leader    no         127.0.0.1:9101\n"), "{table}");
-        assert!(table.contains("node 1 runs an older version"), "{table}");
-        assert!(table.contains("replica id shared with 4"), "{table}");
-        assert!(table.contains("14.3 s") && table.contains("job   5       9"), "{table}");
-        assert!(table.ends_with("turns: 3 held, 1 waiting\n"), "{table}");
-        let status = Status::deserialize(&status).unwrap();
-        assert_eq!((find(&status, "n2").unwrap(), find(&status, "1").unwrap()), (12, 1));
-        assert!(find(&status, "n9").unwrap_err().to_string().contains("n1, n2"));
     }
 }

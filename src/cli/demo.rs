@@ -11,7 +11,6 @@ use crate::provider::webchat::Webchat;
 use crate::provider::webhook::{ReplyUrlError, WebhookProvider};
 use crate::steps;
 use crate::store::Store;
-use crate::types::ChatAccess;
 
 /// The provider id of the demo webhook, which is served at `/webhooks/demo`.
 pub const WEBHOOK: &str = "demo";
@@ -116,24 +115,13 @@ pub async fn bot(
     reply_url: Option<String>,
     flows: impl FnOnce(BotBuilder) -> BotBuilder,
 ) -> Result<Bot, DemoError> {
-    bot_with(store, coordination, reply_url, ChatAccess::Open, flows).await
-}
-
-/// Like [`bot`], with the chat page in the given mode.
-pub(crate) async fn bot_with(
-    store: impl Store,
-    coordination: Coordination,
-    reply_url: Option<String>,
-    webchat: ChatAccess,
-    flows: impl FnOnce(BotBuilder) -> BotBuilder,
-) -> Result<Bot, DemoError> {
     let mut webhook = WebhookProvider::new(WEBHOOK);
     if let Some(url) = reply_url {
         webhook = webhook.reply_url(&url)?;
     }
     let bot = flows(Bot::builder())
         .provider(webhook)
-        .provider(Webchat::with_access(webchat))
+        .provider(Webchat)
         .store(store)
         .coordination(coordination);
     Ok(bot.build().await?)

@@ -1,10 +1,68 @@
-//! What the command line adds to a bot.
+//! What distinguishes one program that uses this command line from another.
 
-/// What a bot has besides what its author adds.
+use crate::bot::{Bot, Coordination};
+
+/// The providers that the command line adds to a bot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
-    /// The webhook `demo`, which the chat page speaks to.
+    /// The chat page, and the `demo` webhook to which it posts.
     Demo,
-    /// The chat page.
+    /// Only the chat page.
     Own,
+}
+
+/// The entry point that the program called.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Entry {
+    /// The `botmesh` binary, which runs the demo bot.
+    Binary,
+    /// `main_with`.
+    MainWith,
+    /// `run`.
+    Run,
+    /// `App::run`.
+    App,
+}
+
+/// Builds custom routes for the public listener.
+pub(crate) type Routes = Box<dyn FnOnce(&Bot) -> axum::Router>;
+
+/// A program's identity, and the options that its author set in code.
+pub(crate) struct Program {
+    pub(crate) entry: Entry,
+    pub(crate) name: String,
+    pub(crate) version: Option<String>,
+    pub(crate) about: Option<String>,
+    /// Options with a placeholder coordinator, which the node replaces with its own.
+    pub(crate) coordination: Option<Coordination>,
+    /// Whether `App::coordination` replaced the placeholder.
+    pub(crate) custom_coordinator: bool,
+    pub(crate) routes: Vec<Routes>,
+}
+
+impl Program {
+    /// Creates a program without options. A user's program is named after its executable.
+    pub(crate) fn new(entry: Entry) -> Self {
+        let path = std::env::args_os().next().map(std::path::PathBuf::from).unwrap_or_default();
+        let file = path.file_name().filter(|_| entry != Entry::Binary);
+        Self {
+            entry,
+            name: file.map_or("botmesh".into(), |file| file.to_string_lossy()).into_owned(),
+            version: None,
+            about: None,
+            coordination: None,
+            custom_coordinator: false,
+            routes: Vec::new(),
+        }
+    }
+
+    /// Returns whether the program has the `demo` webhook, which `demo_webhook` can turn off.
+    pub(crate) fn has_demo_webhook(&self) -> bool {
+        matches!(self.entry, Entry::Binary | Entry::MainWith)
+    }
+
+    /// Returns the frame for this value of the `demo_webhook` setting.
+    pub(crate) fn frame(&self, demo_webhook: bool) -> Frame {
+        if demo_webhook && self.has_demo_webhook() { Frame::Demo } else { Frame::Own }
+    }
 }

@@ -1,12 +1,25 @@
-//! The command line: what each verb parses, runs and exits with.
+//! A complete command line for a bot program.
 //!
-//! Every verb goes the same way: settings from file, environment and flags; the work; one line on
-//! stderr and an exit code of [`failure::EXIT_CODES`] where it failed. `up` and `supervise` stay on
-//! the main thread and its single-threaded runtime, because their children's lives hang on that
-//! thread (see [`crate::supervise`]); everything else runs on a runtime of its own.
+//! Call [`run`](fn@run) from `main`, or use [`App`] to set options and add HTTP routes. Your program
+//! then has the same subcommands as the `botmesh` binary, including:
+//!
+//! | Subcommand | Purpose |
+//! |---|---|
+//! | `chat` | Chat with the bot in the terminal. |
+//! | `up` | Start a local three-node cluster for development. |
+//! | `run` | Run one node in production. |
+//! | `status`, `doctor`, `drain`, `backup` | Operate a running cluster. |
+//!
+//! Settings come from a TOML file, `BOTMESH_*` environment variables and flags. A subcommand that
+//! fails prints the reason to stderr and returns one of the exit codes that `--help` lists.
+//!
+//! These entry points create their own Tokio runtime. Call them from a plain `fn main`, not from
+//! `#[tokio::main]`.
 
+pub(crate) mod app;
 pub(crate) mod args;
 pub(crate) mod backup;
+pub(crate) mod banner;
 pub(crate) mod bench;
 pub(crate) mod chat;
 pub(crate) mod client;
@@ -17,52 +30,58 @@ pub(crate) mod exposure;
 pub(crate) mod failure;
 pub(crate) mod frame;
 pub(crate) mod health;
+pub(crate) mod help;
 pub(crate) mod node_args;
+pub(crate) mod node_bot;
 pub(crate) mod nodes;
 pub(crate) mod operate;
 pub(crate) mod output;
 pub(crate) mod ports;
 pub(crate) mod providers;
+pub(crate) mod public_routes;
 pub(crate) mod run;
 pub(crate) mod secret;
+pub(crate) mod status;
 pub(crate) mod supervise;
 pub(crate) mod up;
 
 use std::io::Write;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser};
+use clap::FromArgMatches;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::bot::BotBuilder;
 use crate::config;
 use crate::config::Settings;
+pub use app::App;
 use args::{Cli, Verb};
 use failure::Failure;
-use frame::Frame;
+use frame::{Entry, Program};
 use operate::{ChatArgs, ChatVerb};
-use output::{call, say};
+use output::{call, escape, say};
 
-/// Runs the command line of this process and returns its exit code.
+/// Runs the `botmesh` binary with its demo bot, and returns the exit code for `main`.
 pub fn main() -> ExitCode {
-    main_with(demo::flows)
+    start(Program::new(Entry::Binary), Box::new(demo::flows))
 }
 
-/// What a binary adds to a bot that has its store, its coordination and its providers already.
+/// A function that adds handlers, flows and providers to a bot, as accepted by [`main_with`].
 pub type Flows = fn(BotBuilder) -> BotBuilder;
 
-/// Everything `botmesh` can do, with these flows and handlers instead of the demo's: a `main` for a
-/// bot of one's own. The [crate's first page](crate) shows one.
+/// Like [`run`](fn@run), but also serves the unauthenticated webhook `/webhooks/demo`.
 ///
-/// `flows` is called in each process that runs a node, not by `up`, `status` and the like. The bot has
-/// the webhook `demo` and the chat page besides what `flows` adds.
+/// Prefer [`run`](fn@run). With this function, set `demo_webhook = false` in production.
 pub fn main_with(flows: Flows) -> ExitCode {
-    finish(dispatch(Box::new(flows), Frame::Demo))
+    start(Program::new(Entry::MainWith), Box::new(flows))
 }
 
-/// As [`main_with`], for a bot that is all one's own: `bot` may own what it captured, and the only provider
-/// that it does not add itself is the chat page.
+/// Runs a bot as a complete program, and returns the exit code for `main`.
+///
+/// Parses the command line and runs the [subcommand](crate::cli). `bot` adds your handlers, flows and
+/// providers, and is called only by the subcommands that run the bot. Botmesh adds the chat page and
+/// the providers from the configuration file.
 ///
 /// ```no_run
 /// use botmesh::Route;
@@ -74,27 +93,37 @@ pub fn main_with(flows: Flows) -> ExitCode {
 ///     })
 /// }
 /// ```
+///
+/// Use [`App`] to set the program's version, handover and timeouts, or to add HTTP routes.
+///
+/// A node supplies its own store and coordinator. If `bot` calls [`BotBuilder::store`] or
+/// [`BotBuilder::coordination`], the node logs a warning and does not use them. It does apply the
+/// other coordination options, except that durability stays on.
+#[doc(alias("main", "serve"))]
 pub fn run(bot: impl FnOnce(BotBuilder) -> BotBuilder) -> ExitCode {
-    finish(dispatch(Box::new(bot), Frame::Own))
+    start(Program::new(Entry::Run), Box::new(bot))
 }
 
-fn finish(done: Result<(), Failure>) -> ExitCode {
-    match done {
+/// Not generic: otherwise each build of a user's bot would compile the whole command line again.
+fn start(program: Program, flows: Box<dyn FnOnce(BotBuilder) -> BotBuilder + '_>) -> ExitCode {
+    match dispatch(program, flows) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            // Nobody may read stderr any more; the code still says it.
-            let _ = writeln!(std::io::stderr(), "error: {failure}");
+            // Stderr may be closed; the exit code still reports the failure.
+            let _ = writeln!(std::io::stderr(), "error: {}", escape(&failure.to_string()));
             failure.code()
         }
     }
 }
 
-/// Not generic: otherwise each build of a user's bot would compile the whole command line again.
+/// `up` and `supervise` stay on the main thread, because their children's lives are tied to that thread
+/// (see [`crate::supervise`]).
 fn dispatch(
+    program: Program,
     flows: Box<dyn FnOnce(BotBuilder) -> BotBuilder + '_>,
-    frame: Frame,
 ) -> Result<(), Failure> {
-    let cli = Cli::parse();
+    let matches = help::command(&program).get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let layers = cli.layers()?;
     let mut settings = Settings::from_layers(&layers)?;
     let unset = config::find("log").is_some_and(|key| key.default == settings.log);
@@ -107,18 +136,25 @@ fn dispatch(
         settings.log = "error,openraft=off".to_owned();
     }
     start_log(&settings);
+    for warning in layers.warnings() {
+        tracing::warn!("{warning}");
+    }
+    if let Some(options) = &program.coordination {
+        // Not only nodes need them: `up` and `supervise` derive their shutdown grace from the timeouts.
+        node_bot::apply_defaults(options, &layers, &mut settings);
+    }
     match &cli.verb {
         Verb::Up(_) => {
             // Its nodes read them, too; what is wrong is said here, once.
             providers::of(&layers)?;
-            up::up(&settings, cli.config.as_deref())
+            up::up(&settings, &layers, cli.config.as_deref(), &program)
         }
-        Verb::Status(args) => call(client::show_status(&settings, args)),
+        Verb::Status(args) => call(status::show(&settings, args)),
         Verb::YieldLeader(args) => call(client::yield_leader(&settings, args)),
         Verb::Leave(args) => call(client::leave(&settings, args)),
         Verb::Run(_) | Verb::Join(_) => {
             let flows = providers::adding(providers::of(&layers)?, flows);
-            run::run(&settings, flows, frame)
+            run::run(&settings, &layers, flows, program)
         }
         Verb::Chat(ChatArgs { what: None }) => chat::chat(flows),
         Verb::Chat(ChatArgs { what: Some(ChatVerb::Show(args)) }) => {
@@ -141,6 +177,7 @@ fn dispatch(
         Verb::Doctor(args) => {
             // Their secrets may only be available to the service's user.
             let providers = providers::of(&layers).unwrap_or_default();
+            let frame = program.frame(settings.demo_webhook);
             call(doctor::doctor(&settings, args, exposure::predict(&settings, frame, providers)))
         }
         Verb::Certificates(args) => {
@@ -151,12 +188,23 @@ fn dispatch(
             let name = std::env::args().next().unwrap_or_default();
             let name = std::path::Path::new(&name).file_name().unwrap_or("botmesh".as_ref());
             let name = name.to_string_lossy().into_owned();
-            clap_complete::generate(*shell, &mut Cli::command(), name, &mut std::io::stdout());
+            clap_complete::generate(
+                *shell,
+                &mut help::command(&program),
+                name,
+                &mut std::io::stdout(),
+            );
             Ok(())
         }
-        Verb::Bench { what } => bench::bench(&settings, what),
-        Verb::Supervise(args) => supervise::supervise(&settings, &args.command),
+        Verb::Bench { what } => bench::bench(&settings, &layers, what),
+        Verb::Supervise(args) => supervise::supervise(&settings, &args.command, &program.name),
     }
+}
+
+/// Returns the command line of the `botmesh` binary, from which the CLI reference is generated.
+#[doc(hidden)]
+pub fn command() -> clap::Command {
+    help::command(&Program::new(Entry::Binary))
 }
 
 /// Logs go to stderr; under `up` that is the node's log file.

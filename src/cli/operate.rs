@@ -7,10 +7,11 @@ use clap::{Args, Subcommand};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::client::{Client, columns, find, pretty, table};
+use super::client::{Client, columns, find, pretty};
 use super::failure::Failure;
 use super::node_args::CallArgs;
-use super::output::{program, say};
+use super::output::{clear_screen, escape_line, program, say};
+use super::status::{describe, table};
 use crate::bot::ChatStatus;
 use crate::config::Settings;
 
@@ -151,7 +152,7 @@ pub(crate) async fn show_chat(settings: &Settings, args: &ShowArgs) -> Result<St
     };
     let mut text = format!(
         "chat          {}\nturn          {turn}\nconversation  {conversation}\n",
-        status.chat
+        escape_line(&status.chat.to_string())
     );
     if status.with_person {
         text += "              handed off to a human\n";
@@ -242,22 +243,25 @@ pub(crate) async fn top(settings: &Settings, args: &TopArgs) -> Result<String, F
                 let rate = before.replace((at, status.applied)).map_or(0.0, |(then, applied)| {
                     status.applied.saturating_sub(applied) as f64 / (at - then).as_secs_f64()
                 });
-                match args.call.json {
-                    true => line(value, rate),
-                    false => format!("{}\n{rate:.0} log entries/s", table(&status).trim_end()),
+                if args.call.json {
+                    line(value, rate)
+                } else {
+                    let table = table(&status, &describe(&client, &status).await);
+                    format!("{}\n{rate:.0} log entries/s", table.trim_end())
                 }
             }
             // It may come back, and that is what somebody looks for.
             Err(Failure::NoAnswer(why)) if looks > 0 => why,
             Err(error) => return Err(error),
         };
-        // To the top left, and what was there is cleared.
-        let clear = if args.call.json { "" } else { "\x1b[H\x1b[2J" };
+        if !args.call.json {
+            clear_screen();
+        }
         looks += 1;
         if args.times.is_some_and(|times| looks >= times) {
-            return Ok(format!("{clear}{shown}"));
+            return Ok(shown);
         }
-        say(&format!("{clear}{shown}"));
+        say(&shown);
         tokio::time::sleep_until(at + every).await;
     }
 }

@@ -27,7 +27,7 @@ pub(crate) fn program() -> String {
 
 /// Quotes a word for a POSIX shell, if it needs quoting.
 pub(crate) fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_alphanumeric() || "/._-+:@%,".contains(c);
+    let plain = |c: char| c.is_alphanumeric() || "/._-+:@%,=".contains(c);
     if !word.is_empty() && word.chars().all(plain) {
         word.to_owned()
     } else {
@@ -38,7 +38,36 @@ pub(crate) fn quoted(word: &str) -> String {
 /// Prints a line for people or scripts. A reader that went away is no reason to stop.
 pub(crate) fn say(line: &str) {
     let mut out = std::io::stdout().lock();
-    let _ = writeln!(out, "{line}").and_then(|()| out.flush());
+    let _ = writeln!(out, "{}", escape(line)).and_then(|()| out.flush());
+}
+
+/// Clears the terminal and moves the cursor to the top left.
+pub(crate) fn clear_screen() {
+    let _ = write!(std::io::stdout(), "\x1b[H\x1b[2J");
+}
+
+/// Escapes the characters with which a chat user's text could control or reorder an operator's terminal.
+/// The escapes are JSON's, so a JSON document keeps its meaning.
+pub(crate) fn escape(text: &str) -> String {
+    text.split('\n').map(escape_line).collect::<Vec<_>>().join("\n")
+}
+
+/// Like [`escape`], but also escapes line breaks.
+pub(crate) fn escape_line(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        // Bidirectional marks, overrides and isolates, and the line and paragraph separators.
+        let layout = matches!(
+            c,
+            '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+        );
+        if layout || c.is_control() {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
 }
 
 /// Awaits long work. After a second, and every ten from then on, it says on stderr what it waits for.

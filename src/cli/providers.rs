@@ -33,7 +33,7 @@ fn made(mut table: ProviderTable) -> Made {
     let kind = table.take("kind")?.unwrap_or_else(|| table.id.clone());
     let Some((_, make)) = KINDS.iter().find(|(name, _)| *name == kind) else {
         let known = KINDS.map(|(name, _)| name).join(", ");
-        return Err(table.fault(format!("there is no kind `{kind}`; set `kind` to one of {known}")));
+        return Err(table.fault(format!("unknown kind `{kind}`; set `kind` to one of {known}")));
     };
     let provider = make(&mut table)?;
     provider.validate().map_err(|why| table.fault(why))?;
@@ -59,7 +59,7 @@ pub(crate) fn adding(
 )))]
 fn absent(table: &ProviderTable, feature: &str) -> Made {
     Err(table.fault(format!(
-        "this program was built without it; give botmesh the feature `{feature}` in Cargo.toml"
+        "this provider is not compiled in; enable the `{feature}` feature of botmesh and rebuild"
     )))
 }
 
@@ -67,19 +67,20 @@ fn absent(table: &ProviderTable, feature: &str) -> Made {
 fn telegram(table: &mut ProviderTable) -> Made {
     let mut telegram =
         crate::provider::telegram::Telegram::new(table.id.clone(), table.need("token")?);
-    if let Some(url) = table.take("base_url")? {
+    if let Some(url) = table.take_nonempty("base_url")? {
         telegram = telegram.base_url(url);
     }
     match table.take("channel_posts")?.as_deref() {
         None | Some("false") => {}
         Some("true") => telegram = telegram.channel_posts(),
         Some(other) => {
-            return Err(table.fault(format!("`channel_posts` is {other:?}; write true or false")));
+            return Err(table.fault(format!("`channel_posts` is {other:?}; use true or false")));
         }
     }
-    if let Some(url) = table.take("webhook")? {
+    if let Some(url) = table.take_nonempty("webhook")? {
         telegram = telegram.webhook(url, Secret::new(table.need("secret")?));
     }
+    table.reject("secret", "has no effect without `webhook`")?;
     Ok(Arc::new(telegram))
 }
 
@@ -92,7 +93,7 @@ fn telegram(table: &mut ProviderTable) -> Made {
 fn discord(table: &mut ProviderTable) -> Made {
     let mut discord =
         crate::provider::discord::Discord::new(table.id.clone(), table.need("token")?);
-    if let Some(url) = table.take("base_url")? {
+    if let Some(url) = table.take_nonempty("base_url")? {
         discord = discord.base_url(url);
     }
     Ok(Arc::new(discord))
@@ -112,7 +113,7 @@ mod meta {
         let (app, verify) = (table.need("app_secret")?, table.need("verify_token")?);
         let mut meta = new(table.id.clone(), Secret::new(app), Secret::new(verify));
         meta = meta.account(table.need("account")?, table.need("access_token")?);
-        if let Some(url) = table.take("base_url")? {
+        if let Some(url) = table.take_nonempty("base_url")? {
             meta = meta.base_url(url);
         }
         Ok(Arc::new(meta))
@@ -165,10 +166,11 @@ fn email(table: &mut ProviderTable) -> Made {
     use crate::provider::email::{Email, Server};
 
     let address = table.need("address")?;
-    let user = table.take("user")?.unwrap_or_else(|| address.clone());
+    let user = table.take_nonempty("user")?.unwrap_or_else(|| address.clone());
     // A token lives an hour, so there is a program that prints one, as other mail programs have it.
-    let token = table.take("token_command")?;
+    let token = table.take_nonempty("token_command")?;
     let password = if token.is_some() { String::new() } else { table.need("password")? };
+    table.reject("password", "conflicts with `token_command`; set only one of them")?;
     let mut server = |name: &str, starttls: u16| {
         let given = table.need(name)?;
         let found = HostPort::parse(&given);
@@ -202,9 +204,13 @@ async fn printed(command: String) -> Result<String, crate::bot::error::BoxError>
     let output = run.await?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("`{command}` ended with {}: {}", output.status, said.trim()).into());
+        return Err(format!("`token_command` failed ({}): {}", output.status, said.trim()).into());
     }
-    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+    let token = String::from_utf8(output.stdout)?.trim().to_owned();
+    if token.is_empty() {
+        return Err("`token_command` printed an empty token".into());
+    }
+    Ok(token)
 }
 
 #[cfg(not(feature = "email"))]
@@ -220,34 +226,43 @@ fn listed(text: Option<String>) -> Vec<String> {
 
 fn webhook(table: &mut ProviderTable) -> Made {
     let mut webhook = WebhookProvider::new(table.id.clone());
-    if let Some(token) = table.take("token")? {
+    if let Some(token) = table.take_nonempty("token")? {
         webhook = webhook.token(Secret::new(token));
     }
-    if let Some(secret) = table.take("secret")? {
+    if let Some(secret) = table.take_nonempty("secret")? {
         let signing = match table.take("signing")? {
-            None => Signing::Hex(table.need("signature_header")?),
+            None => Signing::Hex(table.take_nonempty("signature_header")?.ok_or_else(|| {
+                table.fault("`secret` needs `signing` or `signature_header`")
+            })?),
             Some(text) => Signing::parse(&text).ok_or_else(|| {
                 let known = "github, slack, stripe, standard-webhooks, `hex HEADER`, `base64 HEADER` or \
-                             `shown HEADER`";
-                table.fault(format!("`signing` is {text:?}; write {known}"))
+                             `token HEADER`";
+                table.fault(format!("`signing` is {text:?}; use {known}"))
             })?,
         };
+        table.reject("signature_header", "conflicts with `signing`; set only one of them")?;
         webhook = webhook.signed_as(signing, Secret::new(secret));
-    } else if table.take("signing")?.is_some() || table.take("signature_header")?.is_some() {
-        return Err(table.fault("`secret` is missing; signatures cannot be verified without it"));
     }
-    if let Some(secret) = table.take("reply_secret")? {
+    for name in ["signing", "signature_header"] {
+        table.reject(name, "needs a secret; set `secret`, `secret_file` or `secret_env`")?;
+    }
+    if let Some(secret) = table.take_nonempty("reply_secret")? {
         webhook = webhook.sign_replies(Secret::new(secret));
     }
     for url in listed(table.take("files_from")?) {
-        webhook = webhook.files_from(&url).map_err(|error| table.fault(error.to_string()))?;
+        let added = webhook.files_from(&url);
+        webhook = added.map_err(|error| table.fault(error.to_string()))?;
     }
-    for url in listed(table.take("files_from_inside")?) {
-        webhook =
-            webhook.files_from_inside(&url).map_err(|error| table.fault(error.to_string()))?;
+    // The second is the former name of the first. Both are lists, so they add up.
+    for name in ["files_from_private", "files_from_inside"] {
+        for url in listed(table.take(name)?) {
+            let added = webhook.files_from_private(&url);
+            webhook = added.map_err(|error| table.fault(error.to_string()))?;
+        }
     }
     if let Some(url) = table.take("reply_url")? {
-        webhook = webhook.reply_url(&url).map_err(|error| table.fault(error.to_string()))?;
+        let set = webhook.reply_url(&url);
+        webhook = set.map_err(|error| table.fault(error.to_string()))?;
     }
     Ok(Arc::new(webhook))
 }
@@ -291,11 +306,11 @@ mod tests {
             ("[providers.telegram]\ntoken_file = \"/none\"", ["`telegram`", "/none"]),
             (
                 "[providers.telegram]\ntoken = \"1\"\ntokken = \"2\"",
-                ["line 3", "`tokken` means nothing"],
+                ["line 3", "unknown setting `tokken`"],
             ),
             ("[providers.fax]\n", ["`fax`", "set `kind` to one of telegram"]),
             ("providers = 7", ["line 1", "[providers.telegram]"]),
-            ("[providers]\ntelegram = 7", ["line 2", "write a table"]),
+            ("[providers]\ntelegram = 7", ["line 2", "use a table"]),
             ("[providers.a]\nkind = \"webhook\"\nreply_url = \"x\"", ["`a`", "http://"]),
             (
                 "[providers.a]\nkind = \"webhook\"\nsecret = \"s\"\nsigning = \"md5\"",

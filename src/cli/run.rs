@@ -1,4 +1,4 @@
-//! `botmesh run`: one node and the demo bot on it (guarantees A5, A7, N2).
+//! `botmesh run`: one node and the bot on it (guarantees A5, A7, N2).
 //!
 //! In order of starting: tie to the parent → ports → data directory → cluster listener (peers find
 //! each other by it) → group → bot → public listener. Stopping goes the other way round, so that
@@ -15,26 +15,20 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::exposure::{self, Exposure};
+use super::exposure::Exposure;
 use super::failure::Failure;
-use super::frame::Frame;
+use super::frame::Program;
 use super::health::Health;
+use super::node_bot::{Draft, prefix};
 use super::output::say;
-use super::{demo, encryption, ports, secret};
-use crate::bot::{Bot, BotBuilder, BotError, Coordination};
-use crate::config::{Beginning, HostPort, Settings};
-use crate::coordinator::{CoordinatorOptions, Sticky};
-use crate::provider::webchat;
-use crate::provider::webchat::Webchat;
+use super::{encryption, ports, public_routes, secret, status};
+use crate::bot::{Bot, BotBuilder, BotError};
+use crate::config::{Beginning, HostPort, Layers, Settings};
 use crate::raft::{Node, NodeError, NodeLimits, NodeOptions, OpenError, Secret, Start, Timing};
-use crate::store::GroupStore;
 use crate::task;
 use crate::tls::{Mode, Tls};
-use crate::types::{Prefix, ReplicaId};
 use crate::{http, supervise};
 
-/// The demo bot's prefix in the group.
-const PREFIX: &str = "demo";
 /// Idempotency keys that each prefix has room for. They are kept for a quarter of an hour, and a program that handles
 /// a message by the HTTP API uses two: this is enough for 500 messages a second. Each takes some 300 bytes.
 const IDEMPOTENCY_KEYS_MAX: u32 = 1_000_000;
@@ -54,14 +48,14 @@ const NODE_STOP: Duration = Duration::from_secs(5);
 
 pub(crate) fn run(
     settings: &Settings,
+    layers: &Layers,
     flows: impl FnOnce(BotBuilder) -> BotBuilder,
-    frame: Frame,
+    program: Program,
 ) -> Result<(), Failure> {
-    let frame = if settings.demo_webhook { frame } else { Frame::Own };
     supervise::attach().map_err(|error| Failure::Other(error.to_string()))?;
     http::descriptors::raise().map_err(|error| Failure::Other(error.to_string()))?;
     let runtime = runtime()?;
-    let done = runtime.block_on(life(settings, flows, frame));
+    let done = runtime.block_on(life(settings, layers, flows, program));
     // What still blocks on a disk is not waited for: everything acknowledged is synced.
     runtime.shutdown_timeout(Duration::from_secs(1));
     done
@@ -88,8 +82,9 @@ struct Ports {
 
 async fn life(
     settings: &Settings,
+    layers: &Layers,
     flows: impl FnOnce(BotBuilder) -> BotBuilder,
-    frame: Frame,
+    program: Program,
 ) -> Result<(), Failure> {
     let mut signals = Signals::catch()?;
     let name = name(settings)?;
@@ -102,7 +97,14 @@ async fn life(
     };
     // The directory is ours now, and with it the file that says so.
     let pid_file = PidFile::write(&settings.dir)?;
-    let mut parts = Parts::start(settings, node, ports, keys, flows, frame).await?;
+    let mut settings = settings.clone();
+    let draft = if settings.witness {
+        None
+    } else {
+        Some(Draft::new(flows(Bot::builder()), &program, layers, &mut settings)?)
+    };
+    let settings = &settings;
+    let mut parts = Parts::start(settings, layers, node, ports, keys, draft, program).await?;
     match settings.witness {
         true => say(&format!("{name} runs as a witness: cluster {}", parts.cluster)),
         false => {
@@ -215,7 +217,7 @@ async fn open(
     };
     let options = NodeOptions {
         start,
-        timing: Timing::of(settings.beat),
+        timing: Timing::from_heartbeat_interval(settings.beat),
         demote_after: settings.demote_after,
         demote_on_stop: settings.demote_on_stop,
         limits: NodeLimits {
@@ -274,11 +276,12 @@ struct Stop {
 impl Parts {
     async fn start(
         settings: &Settings,
+        layers: &Layers,
         node: Node,
         ports: Ports,
         Keys { secret, tls }: Keys,
-        flows: impl FnOnce(BotBuilder) -> BotBuilder,
-        frame: Frame,
+        draft: Option<Draft>,
+        program: Program,
     ) -> Result<Self, Failure> {
         let stop = Stop::default();
         let (public, _) = local(&ports.public)?;
@@ -301,6 +304,7 @@ impl Parts {
                 .merge(http::operate::router(operated.clone()))
                 .merge(drains.router())
                 .merge(exposure.router())
+                .merge(status::router(&program, settings.witness))
                 .merge(console.router()),
             probe: health.clone(),
             secret,
@@ -311,7 +315,9 @@ impl Parts {
         // Peers have to reach this node before it can belong to a group.
         let cluster_listener = listen(ports.cluster, tls, app, doors.cluster, &stop.cluster)?;
 
-        if settings.witness {
+        let frame = program.frame(settings.demo_webhook);
+        // A witness has no bot.
+        let Some(draft) = draft else {
             exposure.report(settings, frame, &Default::default());
             health.bot_is_ready();
             let waits = |stop: &CancellationToken| stop.clone().cancelled_owned();
@@ -332,12 +338,22 @@ impl Parts {
                 stop,
                 stop_within: settings.stop_within,
             });
-        }
-        let bot = bot(settings, &node, flows, frame).await?;
+        };
+        let bot = draft.build(settings, &node).await?;
         console.follow(&bot);
         operated.set(bot.clone(), node.as_group(), prefix()?);
         health.watch(bot.clone());
-        let app = public_app(settings, (&bot, frame), &public, doors.pages, &stop, &exposure)?;
+        let origins = public_routes::origins(layers, &public)?;
+        let app = public_routes::built_in(
+            settings,
+            &bot,
+            frame,
+            origins,
+            doors.pages,
+            stop.public.clone(),
+            &exposure,
+        );
+        let app = public_routes::add_custom(app, &bot, program.routes)?;
         let public_listener = listen(ports.public, Tls::off(), app, doors.public, &stop.public)?;
         let asked = stop.bot.clone();
         let running = bot.clone();
@@ -474,80 +490,6 @@ fn listen(
         .map_err(|error| Failure::Other(format!("cannot start a listener: {error}")))?;
     let limits = http::listen::Limits { grace: Duration::from_secs(1), ..Default::default() };
     Ok(task::spawn(http::listen::serve_with(tls, places, listener, app, limits, stop.clone())))
-}
-
-async fn bot(
-    settings: &Settings,
-    node: &Node,
-    flows: impl FnOnce(BotBuilder) -> BotBuilder,
-    frame: Frame,
-) -> Result<Bot, Failure> {
-    let store = GroupStore::new(node.as_group(), prefix()?);
-    let options =
-        CoordinatorOptions { lease: settings.lease, replica_id: Some(ReplicaId::random()) };
-    let coordination = Coordination::new(store.coordinator(options))
-        .turn_wait(settings.turn_wait)
-        .settle(settings.settle)
-        .stop_within(settings.stop_within)
-        .sticky(settings.sticky.then(Sticky::default));
-    if frame == Frame::Demo {
-        let bot = demo::bot_with(
-            store,
-            coordination,
-            settings.reply_url.clone(),
-            settings.webchat,
-            flows,
-        )
-        .await;
-        return bot.map_err(|error| Failure::Usage(format!("cannot build the bot: {error}")));
-    }
-    let bot = flows(Bot::builder())
-        .provider(Webchat::with_access(settings.webchat))
-        .store(store)
-        .coordination(coordination);
-    bot.build().await.map_err(|error| Failure::Usage(error.to_string()))
-}
-
-fn public_app(
-    settings: &Settings,
-    (bot, frame): (&Bot, Frame),
-    own: &str,
-    pages: http::gate::Gate,
-    stop: &Stop,
-    exposure: &Exposure,
-) -> Result<axum::Router, Failure> {
-    let mut nodes = Vec::new();
-    let named: Vec<String> = settings.public_peers.iter().map(HostPort::to_string).collect();
-    for address in std::iter::once(own.to_owned()).chain(named) {
-        let origin = format!("http://{address}");
-        let origin: http::webchat::Origin =
-            origin.parse().map_err(|error| Failure::Usage(format!("{origin}: {error}")))?;
-        if !nodes.contains(&origin) {
-            nodes.push(origin);
-        }
-    }
-    let webhooks = http::public::Webhooks {
-        hooks: exposure::restrict(settings, bot.webhooks()),
-        link: bot.link(),
-        store: bot.store(),
-    };
-    exposure.report(settings, frame, &webhooks.hooks);
-    let page = http::webchat::Options {
-        channel: match frame {
-            Frame::Demo => demo::WEBHOOK.to_owned(),
-            Frame::Own => webchat::CHANNEL.to_owned(),
-        },
-        nodes: nodes.clone(),
-        stop: stop.public.clone(),
-    };
-    Ok(http::public::webhooks(webhooks)
-        .merge(http::webchat::router_with(bot.store(), page, pages, settings.webchat))
-        .layer(http::webchat::cors(nodes)))
-}
-
-/// What the bot's names are under in the group.
-fn prefix() -> Result<Prefix, Failure> {
-    Prefix::new(PREFIX).map_err(|error| Failure::Other(error.to_string()))
 }
 
 /// The process id, for scripts; gone with a clean end (and removed by `up` otherwise).

@@ -19,7 +19,11 @@ use super::failure::Failure;
 use super::up::{describe, grace};
 
 /// Runs the verb on the calling thread, which has to be the main one (see [`crate::supervise`]).
-pub(crate) fn supervise(settings: &Settings, command: &[String]) -> Result<(), Failure> {
+pub(crate) fn supervise(
+    settings: &Settings,
+    command: &[String],
+    own_name: &str,
+) -> Result<(), Failure> {
     let Some((program, arguments)) = command.split_first() else {
         return Err(Failure::Usage("missing command: use `supervise -- COMMAND`".to_owned()));
     };
@@ -43,10 +47,10 @@ pub(crate) fn supervise(settings: &Settings, command: &[String]) -> Result<(), F
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
         runtime.map_err(|error| Failure::Other(format!("cannot start a runtime: {error}")))?;
-    runtime.block_on(watch_over(options))
+    runtime.block_on(watch_over(options, own_name))
 }
 
-async fn watch_over(options: Options) -> Result<(), Failure> {
+async fn watch_over(options: Options, own_name: &str) -> Result<(), Failure> {
     let fault =
         |error: std::io::Error| Failure::Other(format!("cannot install signal handlers: {error}"));
     let mut interrupt = signal(SignalKind::interrupt()).map_err(fault)?;
@@ -62,7 +66,7 @@ async fn watch_over(options: Options) -> Result<(), Failure> {
             _ = interrupt.recv() => Order::Interrupt,
             _ = terminate.recv() => Order::Stop,
             Some(event) = events.recv() => {
-                take(&event, *orders.borrow(), &mut last);
+                take(&event, *orders.borrow(), &mut last, own_name);
                 continue;
             }
         };
@@ -71,12 +75,17 @@ async fn watch_over(options: Options) -> Result<(), Failure> {
     }
     let order = *orders.borrow();
     while let Ok(event) = events.try_recv() {
-        take(&event, order, &mut last);
+        take(&event, order, &mut last, own_name);
     }
     outcome(last)
 }
 
-fn take(event: &Event, order: Order, last: &mut Option<Result<ExitStatus, String>>) {
+fn take(
+    event: &Event,
+    order: Order,
+    last: &mut Option<Result<ExitStatus, String>>,
+    own_name: &str,
+) {
     match event {
         Event::Ended { status, .. } => *last = Some(Ok(*status)),
         Event::Failed { why, .. } => *last = Some(Err(why.clone())),
@@ -84,7 +93,7 @@ fn take(event: &Event, order: Order, last: &mut Option<Result<ExitStatus, String
     }
     if let Some(line) = describe(event, order) {
         // Standard output is the command's own. Nobody may read this one any more.
-        let _ = writeln!(std::io::stderr(), "botmesh: {line}");
+        let _ = writeln!(std::io::stderr(), "{own_name}: {line}");
     }
 }
 

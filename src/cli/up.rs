@@ -17,12 +17,13 @@ use rustix::fs::{FlockOperation, flock};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 
+use super::banner::banner;
 use super::client::Client;
 use super::failure::Failure;
+use super::frame::Program;
 use super::output::{program, say};
 use super::{encryption, ports, secret};
-use crate::config::{HostPort, Settings};
-use crate::http::console;
+use crate::config::{HostPort, Layers, Settings};
 use crate::permissions;
 use crate::raft::{OpenError, Role};
 use crate::supervise::{Event, Order, Output, Spec};
@@ -49,13 +50,19 @@ struct Plan {
 }
 
 /// Runs the verb on the calling thread, which has to be the main one (see [`supervise`]).
-pub(crate) fn up(settings: &Settings, config: Option<&Path>) -> Result<(), Failure> {
+pub(crate) fn up(
+    settings: &Settings,
+    layers: &Layers,
+    config: Option<&Path>,
+    own: &Program,
+) -> Result<(), Failure> {
     let plans = plan(settings)?;
     permissions::create_dir_all(&settings.dir).map_err(|error| {
         Failure::Directory(format!("cannot create {}: {error}", settings.dir.display()))
     })?;
     let _only = lock(&settings.dir)?;
     permissions::restrict_data_dir(&settings.dir);
+    write_gitignore(&settings.dir);
     copied(&plans).map_or(Ok(()), Err)?;
     for plan in &plans {
         // Bound and let go at once: what matters is to say so before anything starts.
@@ -72,7 +79,8 @@ pub(crate) fn up(settings: &Settings, config: Option<&Path>) -> Result<(), Failu
     let client =
         |plan: &Plan| Client::with(plan.cluster.dialled_here(), secret.clone(), tls.clone());
     let clients: Vec<Client> = plans.iter().map(client).collect();
-    let children = plans.iter().map(|plan| child(settings, config, &plans, plan, &program));
+    let forwarded = forwarded_flags(layers, config);
+    let children = plans.iter().map(|plan| child(settings, &forwarded, &plans, plan, &program));
     let options = supervise::Options {
         children: children.collect(),
         restart: settings.restart,
@@ -83,7 +91,8 @@ pub(crate) fn up(settings: &Settings, config: Option<&Path>) -> Result<(), Failu
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
         runtime.map_err(|error| Failure::Other(format!("cannot start a runtime: {error}")))?;
-    runtime.block_on(watch_over(settings, &plans, &clients, options))
+    let banner = || banner(settings, own, &forwarded);
+    runtime.block_on(watch_over(settings, &plans, &clients, options, &own.name, banner))
 }
 
 fn plan(settings: &Settings) -> Result<Vec<Plan>, Failure> {
@@ -154,9 +163,35 @@ fn copied(plans: &[Plan]) -> Option<Failure> {
     refused?.into_iter().next().map(Failure::Directory)
 }
 
+/// Keeps the secret and the chats out of version control. It lists only the files of `up`, because `dir`
+/// may be a project's root, and for the same reason it never replaces an existing file.
+fn write_gitignore(dir: &Path) {
+    const PATTERNS: &str = "# Local cluster data, including the cluster secret. Do not commit it.\n\
+                            /.gitignore\n/secret\n/up.lock\n/n[1-9]/\n/n[1-9].*/\n";
+    let path = dir.join(".gitignore");
+    if !path.exists()
+        && let Err(error) = permissions::write(&path, PATTERNS)
+    {
+        tracing::warn!("cannot write {}: {error}; do not commit this directory", path.display());
+    }
+}
+
+/// Returns the flags of `up` that also apply to its nodes. The nodes read the file and the environment
+/// themselves, so every setting keeps its precedence over the defaults that the program sets in code.
+fn forwarded_flags(layers: &Layers, config: Option<&Path>) -> Vec<String> {
+    const NOT_FORWARDED: [&str; 7] =
+        ["nodes", "dir", "public", "cluster", "restart", "supervise", "hang_timeout"];
+    let flags = layers.flags().filter(|(key, _)| !NOT_FORWARDED.contains(&key.name));
+    let flags = flags.map(|(key, value)| match key.default {
+        "true" => key.flag().replacen("--", "--no-", 1),
+        _ => format!("{}={value}", key.flag()),
+    });
+    config.map(|path| format!("--config={}", path.display())).into_iter().chain(flags).collect()
+}
+
 fn child(
     settings: &Settings,
-    config: Option<&Path>,
+    forwarded: &[String],
     plans: &[Plan],
     plan: &Plan,
     program: &Path,
@@ -176,51 +211,12 @@ fn child(
     add("--cluster", plan.cluster.to_string());
     add("--advertise", plan.cluster.dialled_here().to_string());
     add("--secret-file", secret::path(settings).display().to_string());
-    add("--lease", humantime::format_duration(settings.lease).to_string().replace(' ', ""));
-    add("--turn-wait", humantime::format_duration(settings.turn_wait).to_string().replace(' ', ""));
-    add("--settle", humantime::format_duration(settings.settle).to_string().replace(' ', ""));
     add("--bootstrap-expect", plans.len().to_string());
     add("--peers", list(|plan| plan.cluster.dialled_here()));
     add("--public-peers", list(|plan| plan.public.clone()));
-    add("--disk-low-water", settings.disk_low_water.to_string());
-    add("--beat", humantime::format_duration(settings.beat).to_string().replace(' ', ""));
-    let gone = settings.demote_after.map(|after| humantime::format_duration(after).to_string());
-    add("--demote-after", gone.map_or("off".to_owned(), |after| after.replace(' ', "")));
-    let window = humantime::format_duration(settings.dedupe_window).to_string();
-    add("--dedupe-window", window.replace(' ', ""));
-    add("--dedupe-ids", settings.dedupe_ids.to_string());
-    add("--snapshot-every", settings.snapshot_every.to_string());
-    add("--snapshot-every-bytes", settings.snapshot_every_bytes.to_string());
-    add(
-        "--stop-within",
-        humantime::format_duration(settings.stop_within).to_string().replace(' ', ""),
-    );
-    add("--log", settings.log.clone());
-    add("--webchat", settings.webchat.to_string());
-    add("--webhook-replies", settings.webhook_replies.to_string());
-    add("--tls", settings.tls.to_string());
-    if let Some(files) = &settings.tls_files {
-        add("--tls-cert", files.certificate.display().to_string());
-        add("--tls-key", files.key.display().to_string());
-        add("--tls-ca", files.authorities.display().to_string());
-    }
-    if let Some(url) = &settings.reply_url {
-        add("--reply-url", url.clone());
-    }
-    if let Some(config) = config {
-        add("--config", config.display().to_string());
-    }
-    if !settings.sticky {
-        arguments.push("--no-sticky".to_owned());
-    }
+    arguments.extend_from_slice(forwarded);
     if settings.restart {
         arguments.push(super::run::UNDER_UP.to_owned());
-    }
-    if !settings.demo_webhook {
-        arguments.push("--no-demo-webhook".to_owned());
-    }
-    if !settings.demote_on_stop {
-        arguments.push("--no-demote-on-stop".to_owned());
     }
     Spec {
         name: plan.name.clone(),
@@ -236,6 +232,8 @@ async fn watch_over(
     plans: &[Plan],
     clients: &[Client],
     options: supervise::Options,
+    name: &str,
+    banner: impl Fn() -> String,
 ) -> Result<(), Failure> {
     let fault =
         |error: std::io::Error| Failure::Other(format!("cannot install signal handlers: {error}"));
@@ -244,7 +242,7 @@ async fn watch_over(
     let (orders, receiver) = watch::channel(Order::Run);
     let (sender, mut events) = mpsc::channel(1024);
     let children = supervise::run(options, receiver, sender);
-    let ready = wait_ready(plans, clients);
+    let ready = wait_ready(plans, clients, name);
     tokio::pin!(children, ready);
     let mut announced = false;
     let mut refused = None;
@@ -253,7 +251,7 @@ async fn watch_over(
             () = &mut children => break,
             () = asked(&mut interrupt, &mut terminate) => {
                 if *orders.borrow() == Order::Run {
-                    say("botmesh: stopping; press Ctrl-C again to kill the nodes");
+                    say(&format!("{name}: stopping; press Ctrl-C again to kill the nodes"));
                     orders.send_replace(Order::Stop);
                 } else {
                     orders.send_replace(Order::Kill);
@@ -265,7 +263,7 @@ async fn watch_over(
                 for warning in super::exposure::of_node(&clients[0]).await.unwrap_or_default() {
                     tracing::warn!("{warning}");
                 }
-                banner(settings, plans);
+                say(&banner());
                 say("ready");
             }
             Some(event) = events.recv() => {
@@ -311,7 +309,7 @@ async fn asked(interrupt: &mut Signal, terminate: &mut Signal) {
 }
 
 /// Returns once every node serves and all are members, voters where the number is odd (guarantee K1).
-async fn wait_ready(plans: &[Plan], clients: &[Client]) {
+async fn wait_ready(plans: &[Plan], clients: &[Client], name: &str) {
     let since = tokio::time::Instant::now();
     let mut said = false;
     loop {
@@ -321,7 +319,7 @@ async fn wait_ready(plans: &[Plan], clients: &[Client]) {
             Some(what) if since.elapsed() >= PATIENCE && !said => {
                 said = true;
                 say(&format!(
-                    "botmesh: still waiting: {what}; see output.log in the node's directory"
+                    "{name}: still waiting: {what}; see output.log in the node's directory"
                 ));
             }
             Some(_) => {}
@@ -358,47 +356,6 @@ fn voters_of(nodes: usize) -> usize {
         0..=2 => 1,
         3..=4 => 3,
         _ => 5,
-    }
-}
-
-fn banner(settings: &Settings, plans: &[Plan]) {
-    let mut lines = vec![format!(
-        "botmesh: {} node{} on this machine, data in {}",
-        plans.len(),
-        if plans.len() == 1 { "" } else { "s" },
-        settings.dir.display()
-    )];
-    for plan in plans {
-        lines.push(format!(
-            "  {}  chat http://{}/  cluster {}",
-            plan.name,
-            plan.public.dialled_here(),
-            plan.cluster
-        ));
-    }
-    if let Some(last) = plans.last() {
-        lines.push(format!(
-            "  webhook  curl -H 'content-type: application/json' -d '{}' http://{}/webhooks/demo",
-            r#"{"id":"1","chat":"ann","text":"order"}"#,
-            last.public.dialled_here()
-        ));
-        lines.push(format!(
-            "  replies  curl 'http://{}/webhooks/demo/replies?chat=ann'",
-            last.public.dialled_here()
-        ));
-    }
-    lines.push(format!(
-        "  status   botmesh status --cluster {} --dir {}",
-        settings.cluster.dialled_here(),
-        settings.dir.display()
-    ));
-    if let Ok(secret) = secret::read(&secret::path(settings)) {
-        let link = console::link(&settings.cluster.dialled_here().to_string(), &secret);
-        lines.push(format!("  console  {link}"));
-    }
-    lines.push("  Ctrl-C stops all nodes and keeps their data".to_owned());
-    for line in lines {
-        say(&line);
     }
 }
 
@@ -457,7 +414,6 @@ pub(crate) fn describe(event: &Event, order: Order) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Layers;
 
     fn settings(flags: &[(&'static str, &str)]) -> Settings {
         let mut layers = Layers::default();

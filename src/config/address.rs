@@ -1,19 +1,19 @@
-//! `host:port` as operators write it.
+//! Parses and prints `host:port` addresses.
 
 use std::fmt;
 use std::net::IpAddr;
 
-/// A host, by name or by number, and a port. Resolved where it is used, at each use (guarantee K4).
+/// A host name or IP address, and a port. The name is resolved again at each use.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostPort {
-    /// A DNS name or an address; an IPv6 address without its brackets.
+    /// A DNS name or an IP address. An IPv6 address has no brackets.
     pub host: String,
-    /// The port; 0 asks the system for a free one where something listens.
+    /// The port. For a listener, 0 selects any free port.
     pub port: u16,
 }
 
 impl HostPort {
-    /// Reads `host:port`, `1.2.3.4:port` or `[::1]:port`.
+    /// Parses `host:port`, `1.2.3.4:port` or `[::1]:port`.
     ///
     /// ```
     /// use botmesh::config::HostPort;
@@ -21,14 +21,18 @@ impl HostPort {
     /// assert!(HostPort::parse("9101").is_err());
     /// ```
     pub fn parse(text: &str) -> Result<Self, String> {
-        let fault = || "write HOST:PORT, for instance 127.0.0.1:9101".to_owned();
+        let fault = || "use HOST:PORT, such as 127.0.0.1:9101".to_owned();
+        if text.contains("://") {
+            return Err("use HOST:PORT without a scheme, such as 127.0.0.1:9101".to_owned());
+        }
         let (host, port) = text.rsplit_once(':').ok_or_else(fault)?;
-        let port = port.parse().map_err(|_| "the port is a number from 0 to 65535".to_owned())?;
+        let port =
+            port.parse().map_err(|_| "the port must be a number from 0 to 65535".to_owned())?;
         let host = match host.strip_prefix('[').map(|rest| rest.strip_suffix(']')) {
             Some(Some(inner)) if inner.parse::<std::net::Ipv6Addr>().is_ok() => inner,
             Some(_) => return Err(fault()),
             None if host.contains(':') => {
-                return Err("put an IPv6 address in brackets, [::1]:9101".to_owned());
+                return Err("put an IPv6 address in brackets, as in [::1]:9101".to_owned());
             }
             None => host,
         };
@@ -39,7 +43,7 @@ impl HostPort {
         Ok(Self { host: host.to_owned(), port })
     }
 
-    /// The same host, that many ports further; `None` past the last port. Port 0 stays 0.
+    /// Adds `offset` to the port, or returns `None` if that exceeds 65535. Port 0 stays 0.
     pub fn nth(&self, offset: usize) -> Option<Self> {
         let port = match self.port {
             0 => 0,
@@ -48,14 +52,14 @@ impl HostPort {
         Some(Self { host: self.host.clone(), port })
     }
 
-    /// The same, as somebody on this machine dials it.
+    /// Returns the address to connect to from this machine: a wildcard becomes `127.0.0.1`.
     #[must_use]
     pub fn dialled_here(&self) -> Self {
         let host = if self.is_unspecified() { "127.0.0.1".to_owned() } else { self.host.clone() };
         Self { host, port: self.port }
     }
 
-    /// Whether the host means "every address of this machine", which nobody can dial.
+    /// Returns whether the host is a wildcard address, such as `0.0.0.0`.
     pub fn is_unspecified(&self) -> bool {
         self.host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
     }

@@ -1,13 +1,15 @@
-//! The files of an authority of one's own: all of them or none.
+//! The files for a custom certificate authority: either all three or none.
 
-use super::{Error, Layers, path};
+use super::error::Error;
+use super::layers::Layers;
+use super::values::path;
 use crate::tls::Files;
 
 pub(super) fn files(layers: &Layers) -> Result<Option<Files>, Error> {
     let [certificate, key, authorities] = ["tls_cert", "tls_key", "tls_ca"];
     let missing = |key| Error::Missing {
         key,
-        why: "tls_cert, tls_key and tls_ca go together; give all three, or none",
+        why: "set all three of `tls_cert`, `tls_key` and `tls_ca`, or none of them",
     };
     let read = |key| layers.read(key, path);
     match (read(certificate)?, read(key)?, read(authorities)?) {

@@ -1,27 +1,46 @@
-//! Every setting, once: its key in the file, its flag, its environment variable, its default and
-//! its meaning. `--help`, the table in `docs/operate/configuration.md` and the parser all read this list.
+//! The name, default and description of every setting. `--help` and the settings in
+//! `docs/reference/configuration.md` are generated from this list.
 
-/// One setting.
+/// Describes one setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
-    /// The key in the TOML file. The flag is `--` and the key with `-` for `_`; the environment
-    /// variable is `BOTMESH_` and the key in capitals.
+    /// The key in the TOML file, from which [`Key::flag`] and [`Key::variable`] are derived.
     pub name: &'static str,
-    /// What applies where nobody set it, in words.
+    /// The default value, or a description of it.
     pub default: &'static str,
-    /// What it does, in one line.
+    /// The description. Its first sentence is the summary.
     pub meaning: &'static str,
 }
 
+/// Former names that are still accepted but not documented, each with its standard name.
+const ALIASES: [(&str, &str); 4] = [
+    ("beat", "heartbeat_interval"),
+    ("hang_kill", "hang_timeout"),
+    ("settle", "step_timeout"),
+    ("stop_within", "shutdown_timeout"),
+];
+
 impl Key {
-    /// Its environment variable.
+    /// Returns the name of the setting's environment variable.
     pub fn variable(&self) -> String {
         format!("BOTMESH_{}", self.name.to_ascii_uppercase())
     }
 
-    /// Its flag.
+    /// Returns the setting's flag. A setting that defaults to `true` has the flag `--no-…` instead.
     pub fn flag(&self) -> String {
         format!("--{}", self.name.replace('_', "-"))
+    }
+
+    /// Returns the first sentence of the description, without its period.
+    pub(crate) fn summary(&self) -> &'static str {
+        let first = self.meaning.split_once(". ").map_or(self.meaning, |(first, _)| first);
+        first.trim_end_matches('.')
+    }
+
+    /// Returns the standard name, followed by the alias if there is one.
+    pub(super) fn names(&self) -> impl Iterator<Item = &'static str> {
+        let alias = ALIASES.iter().find(|(_, name)| *name == self.name).map(|(alias, _)| *alias);
+        std::iter::once(self.name).chain(alias)
     }
 }
 
@@ -29,132 +48,222 @@ const fn key(name: &'static str, default: &'static str, meaning: &'static str) -
     Key { name, default, meaning }
 }
 
-/// All settings, in the order in which `docs/operate/configuration.md` lists them.
+/// All settings, in the order of the documentation.
 pub const KEYS: &[Key] = &[
-    key("name", "the host's name", "`run`: what people call this node; unique in the group"),
-    key("dir", ".botmesh", "data directory; `up` keeps node i in `DIR/n{i}/`"),
-    key("public", "127.0.0.1:8101", "listener for webhooks and the chat page; `up` adds i − 1"),
-    key("cluster", "127.0.0.1:9101", "listener for peers and operators; `up` adds i − 1"),
-    key("advertise", "the cluster address", "`HOST:PORT` by which the peers reach this node"),
+    key("name", "the host name", "Name of this node. It must be unique in the cluster."),
+    key(
+        "dir",
+        ".botmesh",
+        "Data directory. `up` stores its nodes in `DIR/n1`, `DIR/n2` and so on.",
+    ),
+    key(
+        "public",
+        "127.0.0.1:8101",
+        "Address of the public listener, which serves webhooks and the chat page. `up` uses \
+         consecutive ports, starting with this one.",
+    ),
+    key(
+        "cluster",
+        "127.0.0.1:9101",
+        "Address of the cluster listener, which serves other nodes and operators. `up` uses \
+         consecutive ports, starting with this one. Subcommands such as `status` connect to \
+         this address.",
+    ),
+    key(
+        "advertise",
+        "the cluster address",
+        "Address at which other nodes reach this node's cluster listener. Required if `cluster` \
+         is a wildcard address such as `0.0.0.0:9101`.",
+    ),
     key(
         "public_peers",
         "none",
-        "`run`: public addresses of all nodes; the chat page changes over to them",
+        "Public addresses of all nodes, so that the chat page can fail over between them. Each \
+         is `HOST:PORT`, or `https://HOST[:PORT]` if the node is behind a TLS proxy. Port 443 \
+         implies HTTPS.",
     ),
-    key("secret_file", "DIR/secret", "file that holds the cluster secret; mode 0600"),
+    key(
+        "secret_file",
+        "DIR/secret",
+        "File that contains the cluster secret. Its mode should be 0600.",
+    ),
     key(
         "tls",
         "prefer",
-        "whether the cluster listener and those who ask it encrypt: `off`, `prefer` = with whoever can, \
-         `require` = the rest is refused",
+        "TLS mode for cluster traffic: `off`, `prefer` or `require`. `prefer` encrypts if the \
+         other side supports TLS, and `require` rejects plaintext.",
     ),
     key(
         "tls_cert",
-        "made of the secret",
-        "certificate of this node, where you have an authority of your own",
+        "derived from the secret",
+        "Certificate file, if you use your own certificate authority (CA). Set it together with \
+         `tls_key` and `tls_ca`.",
     ),
-    key("tls_key", "made of the secret", "its key; mode 0600"),
     key(
-        "tls_ca",
-        "made of the secret",
-        "certificates of the authorities that nodes and operators believe",
+        "tls_key",
+        "derived from the secret",
+        "Private key file for `tls_cert`. Its mode should be 0600.",
     ),
-    key("reply_url", "none", "where the demo webhook POSTs its replies; unset, they are listed"),
-    key("lease", "15s", "how long a silent replica keeps its chats; 500ms to 1h"),
-    key("turn_wait", "2m", "how long a message waits for its turn before an error is raised"),
-    key("settle", "1m", "how long one step may run before it is stopped"),
+    key("tls_ca", "derived from the secret", "File of trusted CA certificates."),
+    key(
+        "reply_url",
+        "none",
+        "URL to which the demo webhook posts its replies. Without it, clients fetch them from \
+         `/webhooks/demo/replies`.",
+    ),
+    key(
+        "lease",
+        "15s",
+        "How long an unresponsive replica keeps its chats before they fail over. Range: 500ms \
+         to 1h. A lease shorter than 3s can expire during a leader election, so the replica \
+         temporarily loses its chats; a warning is logged at startup.",
+    ),
+    key(
+        "turn_wait",
+        "2m",
+        "How long a message waits for its chat's turn before an error is reported. Range: 100ms \
+         to 1d.",
+    ),
+    key(
+        "step_timeout",
+        "1m",
+        "How long one handler or step may run before it is canceled. Range: 100ms to 1d.",
+    ),
     key(
         "sticky",
         "true",
-        "`run`, `up`: a chat that nobody else wants stays with its node (`--no-sticky`)",
+        "Keep a chat on its replica between messages while no other replica needs it.",
     ),
-    key("bootstrap", "false", "`run`: found a new group of one, once"),
-    key("join", "none", "`run`: `HOST:PORT` of any member to join by"),
-    key("bootstrap_expect", "none", "`run`: found the group once this many peers are there"),
-    key("peers", "none", "`run`: cluster addresses for `bootstrap_expect`, the own included"),
-    key("nodes", "3", "`up`: how many nodes, 1 to 9"),
-    key("restart", "true", "`up`, `supervise`: start what ended again (`--no-restart`)"),
+    key(
+        "bootstrap",
+        "false",
+        "Create a new single-node cluster. This applies only to the first start: a node that \
+         has data needs none of `bootstrap`, `join` and `bootstrap_expect`.",
+    ),
+    key("join", "none", "Cluster address of any node of the cluster to join."),
+    key(
+        "bootstrap_expect",
+        "none",
+        "Create a cluster once this many of the `peers` are running, or join theirs if it \
+         exists. Range: 1 to 9.",
+    ),
+    key(
+        "peers",
+        "none",
+        "Cluster addresses of all initial nodes, including this one. Used with \
+         `bootstrap_expect`.",
+    ),
+    key("nodes", "3", "Number of nodes that `up` starts. Range: 1 to 9."),
+    key("restart", "true", "Restart a supervised process when it exits."),
     key(
         "supervise",
         "true",
-        "`up`, `supervise`: report deaths to the survivors (`--no-supervise`)",
+        "Report the exit of a supervised process to the cluster, so that its chats fail over \
+         immediately. Without these death reports, failover waits for the lease to expire.",
     ),
     key(
-        "hang_kill",
+        "hang_timeout",
         "off",
-        "`up`, `supervise`: kill what is stopped or shows no life for this long; 100ms to 1h",
+        "Kill a supervised process that is suspended or unresponsive for this long. Range: \
+         100ms to 1h, or `off`.",
     ),
     key(
         "disk_low_water",
         "64MiB",
-        "free space below which a node takes nothing more until there is room again; `off` = never",
+        "Free disk space below which a node rejects writes. The node resumes when space is \
+         available again. `off` disables the check.",
     ),
     key(
-        "beat",
+        "heartbeat_interval",
         "50ms",
-        "time between two heartbeats, alike on all nodes; elections wait 3 to 6 of them; 20ms to 5s",
+        "Time between Raft heartbeats. An election starts after 3 to 6 missed heartbeats, so \
+         use the same value on all nodes, and change it by less than a factor of three at a \
+         time. Range: 20ms to 5s.",
     ),
     key(
         "demote_after",
         "1m",
-        "a member that is silent for so long loses its vote where the group then stands more failures, \
-         until it answers again; 5s to 30d, `off` = never",
+        "How long a voter may be unresponsive before it loses its vote. It is demoted only if \
+         that lets the cluster tolerate more failures, and only until it responds again. The \
+         leader's value applies. Range: 5s to 30d, or `off`.",
     ),
     key(
         "demote_on_stop",
         "true",
-        "a node whose stop would cost the group its majority gives its vote back first \
-         (`--no-demote-on-stop`)",
+        "Give up this node's vote before shutting down, if the cluster would otherwise lose its \
+         quorum.",
     ),
-    key("dedupe_window", "7d", "how long a message id is recognised, alike on all nodes; 1s to 1y"),
+    key(
+        "dedupe_window",
+        "7d",
+        "How long message ids are remembered for deduplication. Use the same value on all \
+         nodes: the leader's value applies, and a node with a different one logs a warning. \
+         Range: 1s to 1y.",
+    ),
     key(
         "dedupe_ids",
         "1000000",
-        "message ids recognised at most, alike on all nodes; each takes some 50 bytes of memory",
+        "Maximum number of message ids remembered for deduplication. Each uses about 50 bytes \
+         of memory. If more messages than this arrive within `dedupe_window`, the oldest ids \
+         are forgotten early. As with `dedupe_window`, the leader's value applies. Range: 1 to \
+         100000000.",
     ),
-    key("snapshot_every", "50000", "log entries after which a snapshot is built; 50 at the least"),
+    key(
+        "snapshot_every",
+        "50000",
+        "Number of log entries that triggers a snapshot. The minimum is 50.",
+    ),
     key(
         "snapshot_every_bytes",
         "64MiB",
-        "bytes of log after which a snapshot is built, or a quarter of the last one if that is more; `off` \
-         = entries alone decide",
+        "Log size that triggers a snapshot. If a quarter of the last snapshot is larger, that \
+         size is used instead. With `off`, only `snapshot_every` applies.",
     ),
     key(
         "demo_webhook",
         "true",
-        "`run`, `up`: `/webhooks/demo` takes what anybody posts who reaches it (`--no-demo-webhook`)",
+        "Serve the unauthenticated webhook `/webhooks/demo`. Only the `botmesh` binary and \
+         programs that call `main_with` have this webhook.",
     ),
     key(
         "webchat",
         "open",
-        "Access to the chat page: `off`, `open` (a chat id grants access to that chat) or `signed` (each \
-         visitor gets a private identity)",
+        "Access to the chat page: `off`, `open` or `signed`. With `open`, anyone who knows a chat's \
+         id can read that chat and write to it. With `signed`, each visitor gets a private identity.",
     ),
     key(
         "webhook_replies",
         "open",
-        "Access to the reply list of a signed webhook: `off`, `open` (anyone, unless the webhook has a \
-         `token`) or `signed` (requires the token or a signature)",
+        "Access to the reply list of a signed webhook: `off`, `open` or `signed`. With `open`, \
+         anyone can read it unless the webhook has a `token`. `signed` requires the token or a \
+         signature.",
     ),
-    key("witness", "false", "`run`: votes and keeps the log, and runs no bot (`--witness`)"),
     key(
-        "stop_within",
+        "witness",
+        "false",
+        "Run as a witness, which stores data and votes but does not run the bot. Use one as the \
+         third node if the bot runs on two machines.",
+    ),
+    key(
+        "shutdown_timeout",
         "8s",
-        "how long a stop waits for steps that run; then they are cut, and others go on with them",
+        "How long a graceful shutdown waits for running handlers and steps. After that they are \
+         canceled, and another replica runs them again. Range: 100ms to 1d.",
     ),
     key(
         "log",
         "info,openraft=warn",
-        "what is logged: error, warn, info, debug, trace, or a filter",
+        "Log level (`error`, `warn`, `info`, `debug` or `trace`) or filter. A filter sets \
+         levels per module, as in `info,botmesh::raft=debug`.",
     ),
 ];
 
-/// The setting of this name.
+/// Returns the setting with this name or alias.
 pub fn find(name: &str) -> Option<&'static Key> {
-    KEYS.iter().find(|key| key.name == name)
+    KEYS.iter().find(|key| key.names().any(|known| known == name))
 }
 
-/// The known key most like this one, where one is near enough to have been meant.
+/// Returns the setting whose name is closest to `name`, if it is close enough to be a typo.
 pub(super) fn nearest(name: &str) -> Option<&'static str> {
     let near = KEYS.iter().map(|key| (distance(name, key.name), key.name)).min()?;
     (near.0 <= 2.max(name.len() / 4)).then_some(near.1)

@@ -1,18 +1,19 @@
-//! Providers in the file: a table each, `[providers.ID]`.
+//! The `[providers.ID]` tables of the configuration file.
 //!
-//! What a provider is told is text, and much of it is secret. So each value can be given as it is, as
-//! `NAME_file` for the file that holds it, or as `NAME_env` for the variable that does.
+//! Many provider settings are secrets, so each can be given in three ways: directly as `NAME`, in a
+//! file as `NAME_file`, or in an environment variable as `NAME_env`.
 
 use std::collections::BTreeMap;
 
 use toml::de::DeValue;
 
-use super::{Error, Given, Place, plain};
+use super::error::{Error, Place};
+use super::values::{Given, is_quoted, path, plain};
 
-/// A provider's table: its values are taken one by one, and what is left is none that the provider knows.
+/// The settings of one provider. Read them one by one, then call [`ProviderTable::finish`].
 #[derive(Clone, Debug)]
 pub struct ProviderTable {
-    /// The provider's id: the channel of its chats.
+    /// The provider's id, which is also the channel of its chats.
     pub id: String,
     place: Place,
     values: BTreeMap<String, Given>,
@@ -31,19 +32,22 @@ impl ProviderTable {
             why: why.to_owned(),
         };
         let DeValue::Table(tables) = value else {
-            return Err(fault(at, "", "write a table for each, as [providers.telegram]"));
+            return Err(fault(at, "", "use one table per provider, such as [providers.telegram]"));
         };
         let mut all = Vec::new();
         for (id, table) in tables {
             let (id, at) = (id.get_ref().to_string(), id.span().start);
             let DeValue::Table(table) = table.get_ref() else {
-                return Err(fault(at, &id, "write a table, as [providers.telegram]"));
+                return Err(fault(at, &id, "use a table, such as [providers.telegram]"));
             };
             let mut values = BTreeMap::new();
             for (name, value) in table {
                 let place = place(name.span().start);
-                let text = plain(value.get_ref())
-                    .ok_or_else(|| fault(name.span().start, &id, "write a string"))?;
+                let text = plain(value.get_ref()).ok_or_else(|| {
+                    let why =
+                        format!("`{}` must be a string or an array of strings", name.get_ref());
+                    fault(name.span().start, &id, &why)
+                })?;
                 values.insert(name.get_ref().to_string(), Given { text, place });
             }
             all.push(Self { id, place: place(at), values });
@@ -51,39 +55,105 @@ impl ProviderTable {
         Ok(all)
     }
 
-    /// An error of this provider's.
+    /// Creates an error that points to this table.
     pub fn fault(&self, why: impl Into<String>) -> Error {
-        Error::Provider { place: self.place.clone(), provider: self.id.clone(), why: why.into() }
+        self.fault_at(&self.place, why.into())
     }
 
-    /// Takes a value out; `None` where it was not given.
+    fn fault_at(&self, place: &Place, why: String) -> Error {
+        Error::Provider { place: place.clone(), provider: self.id.clone(), why }
+    }
+
+    /// Removes and returns an optional setting.
+    ///
+    /// A value from a file or a variable is stripped of surrounding whitespace and a byte order mark.
     pub fn take(&mut self, name: &str) -> Result<Option<String>, Error> {
-        if let Some(given) = self.values.remove(name) {
-            return Ok(Some(given.text));
-        }
-        if let Some(given) = self.values.remove(&format!("{name}_file")) {
-            let read = std::fs::read_to_string(&given.text);
-            let read = read.map_err(|error| self.fault(format!("{}: {error}", given.text)))?;
-            return Ok(Some(read.trim().to_owned()));
-        }
-        let Some(given) = self.values.remove(&format!("{name}_env")) else { return Ok(None) };
-        let unset = || self.fault(format!("the variable {} is not set", given.text));
-        std::env::var(&given.text).map(Some).map_err(|_| unset())
+        Ok(self.take_given(name)?.map(|(given, _)| given.text))
     }
 
-    /// Takes a value out that has to be there.
+    /// Removes and returns an optional setting that must not be empty, such as a secret.
+    pub(crate) fn take_nonempty(&mut self, name: &str) -> Result<Option<String>, Error> {
+        let Some((given, source)) = self.take_given(name)? else { return Ok(None) };
+        if trim(&given.text).is_empty() {
+            let why =
+                format!("`{name}` must not be empty, but {source} is empty or only whitespace");
+            return Err(self.fault_at(&given.place, why));
+        }
+        Ok(Some(given.text))
+    }
+
+    /// Removes and returns a required setting, which must not be empty.
     pub fn need(&mut self, name: &str) -> Result<String, Error> {
-        let found = self.take(name)?.filter(|text| !text.is_empty());
-        found.ok_or_else(|| {
-            self.fault(format!("`{name}` is missing; give it, or {name}_file, or {name}_env"))
+        self.take_nonempty(name)?.ok_or_else(|| {
+            self.fault(format!("`{name}` is missing; set `{name}`, `{name}_file` or `{name}_env`"))
         })
     }
 
-    /// Ends the reading: what is left has a name that means nothing here.
+    /// Fails if `name` is set, because it has no effect for the reason `why`.
+    pub(crate) fn reject(&self, name: &str, why: &str) -> Result<(), Error> {
+        match spellings(name).iter().find_map(|key| self.values.get_key_value(key)) {
+            Some((key, given)) => Err(self.fault_at(&given.place, format!("`{key}` {why}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if a setting has not been read, which means that the provider does not know it.
     pub fn finish(&self) -> Result<(), Error> {
         let Some((name, given)) = self.values.first_key_value() else { return Ok(()) };
-        let why = format!("`{name}` means nothing to it");
-        let (place, provider) = (given.place.clone(), self.id.clone());
-        Err(Error::Provider { place, provider, why })
+        Err(self.fault_at(&given.place, format!("unknown setting `{name}`")))
     }
+
+    /// Removes a setting, and returns its value and a description of where the value was stored.
+    fn take_given(&mut self, name: &str) -> Result<Option<(Given, String)>, Error> {
+        let found = spellings(name).map(|key| self.values.remove(&key));
+        if let Some(second) = found.iter().flatten().nth(1) {
+            let why = format!("set only one of `{name}`, `{name}_file` and `{name}_env`");
+            return Err(self.fault_at(&second.place, why));
+        }
+        let (read, source, place) = match found {
+            [Some(given), ..] => return Ok(Some((given, "its value".to_owned()))),
+            [_, Some(Given { text, place }), _] => {
+                let read = |path| std::fs::read_to_string(path).map_err(|error| error.to_string());
+                let read = path(&text).and_then(read);
+                (
+                    read.map_err(|why| format!("cannot be read: {why}")),
+                    format!("the file {text}"),
+                    place,
+                )
+            }
+            [.., Some(Given { text, place })] => {
+                let read = std::env::var(&text).map_err(|error| match error {
+                    std::env::VarError::NotPresent => "is not set".to_owned(),
+                    std::env::VarError::NotUnicode(_) => "is not valid UTF-8".to_owned(),
+                });
+                (read, format!("the environment variable {text}"), place)
+            }
+            [None, None, None] => return Ok(None),
+        };
+        let read =
+            read.map_err(|why| self.fault_at(&place, format!("`{name}`: {source} {why}")))?;
+        let text = trim(&read).to_owned();
+        if is_quoted(&text) {
+            // A password may really be enclosed in quotes, but `""` is an empty value from an env file.
+            if trim(&text[1..text.len() - 1]).is_empty() {
+                let why = format!("`{name}`: {source} contains only quotes");
+                return Err(self.fault_at(&place, why));
+            }
+            tracing::warn!(
+                "provider `{}`: the value of `{name}` in {source} is enclosed in quotes, which are \
+                 treated as part of the value",
+                self.id
+            );
+        }
+        Ok(Some((Given { text, place }, source)))
+    }
+}
+
+/// Returns the three keys under which a setting can be given.
+fn spellings(name: &str) -> [String; 3] {
+    [name.to_owned(), format!("{name}_file"), format!("{name}_env")]
+}
+
+fn trim(text: &str) -> &str {
+    text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
 }

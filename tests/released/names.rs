@@ -125,6 +125,18 @@ fn helped() -> BTreeSet<String> {
     names
 }
 
+/// Whether a flag or setting that `--help` no longer lists is still accepted.
+fn is_hidden_alias(name: &str) -> bool {
+    match name.split_once(' ') {
+        Some(("flag", typed)) => {
+            let arguments: Vec<&str> = typed.split(' ').chain(["1s", "--help"]).collect();
+            ask(&arguments, &[]).status.success()
+        }
+        Some(("setting", key)) => botmesh::config::find(key).is_some(),
+        _ => false,
+    }
+}
+
 /// Each family of metrics, with its kind.
 fn measured(text: &str) -> BTreeSet<String> {
     let families = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
@@ -195,7 +207,7 @@ async fn m5_every_name_of_the_release_is_still_there() {
     let released = fs::read_to_string(folder().join("names.txt")).unwrap();
     let mut faults: Vec<String> = released
         .lines()
-        .filter(|name| !names.contains(*name))
+        .filter(|name| !names.contains(*name) && !is_hidden_alias(name))
         .map(|name| format!("{name} is gone"))
         .collect();
     let released: Value =

@@ -15,9 +15,9 @@ use super::sink::{Poll, Updates};
 use crate::bot::{BotBuilder, Ctx, Route};
 use crate::cli::demo;
 use crate::cli::failure::Failure;
-use crate::cli::frame::Frame;
+use crate::cli::frame::{Entry, Program};
 use crate::cli::run::run as run_node;
-use crate::config::Settings;
+use crate::config::{Layers, Settings};
 use crate::provider::webhook::WebhookProvider;
 use crate::provider::{
     Capabilities, Closed, DeliverError, Delivery, Link, Provider, ProviderError, SendError, SentId,
@@ -32,7 +32,7 @@ const ANSWER: Duration = Duration::from_secs(10);
 /// Between two polls after one that failed.
 const AGAIN: Duration = Duration::from_millis(50);
 
-pub(crate) fn run(settings: &Settings, args: &MemberArgs) -> Result<(), Failure> {
+pub(crate) fn run(settings: &Settings, layers: &Layers, args: &MemberArgs) -> Result<(), Failure> {
     let poller = match (&args.poll, &settings.reply_url) {
         (Some(poll), Some(reply)) => Some(Poller::new(poll, reply)?),
         _ => None,
@@ -40,6 +40,7 @@ pub(crate) fn run(settings: &Settings, args: &MemberArgs) -> Result<(), Failure>
     let sleep = args.handlers_sleep;
     run_node(
         settings,
+        layers,
         move |bot| {
             let bot = match sleep {
                 None => demo::flows(bot),
@@ -50,7 +51,7 @@ pub(crate) fn run(settings: &Settings, args: &MemberArgs) -> Result<(), Failure>
                 None => bot,
             }
         },
-        Frame::Demo,
+        Program::new(Entry::Binary),
     )
 }
 

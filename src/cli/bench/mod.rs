@@ -34,14 +34,18 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::failure::Failure;
 use super::output::{call, say};
-use crate::config::Settings;
+use crate::config::{Layers, Settings};
 use args::{Measurement, OutputArgs};
 use report::Report;
 
 /// Runs the verb.
-pub(crate) fn bench(settings: &Settings, what: &Measurement) -> Result<(), Failure> {
+pub(crate) fn bench(
+    settings: &Settings,
+    layers: &Layers,
+    what: &Measurement,
+) -> Result<(), Failure> {
     match what {
-        Measurement::Member(args) => member::run(settings, args),
+        Measurement::Member(args) => member::run(settings, layers, args),
         Measurement::Failover(args) => {
             call(measure(failover::run(&program()?, args), &args.output))
         }

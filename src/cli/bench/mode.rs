@@ -140,7 +140,7 @@ impl Mode {
     pub(crate) fn watched_by(self) -> &'static [&'static str] {
         match self {
             Self::Unsupervised | Self::OneWayCut | Self::VanishedHost => &[],
-            Self::Freeze => &["supervise", "--no-restart", "--hang-kill", "1s", "--"],
+            Self::Freeze => &["supervise", "--no-restart", "--hang-timeout", "1s", "--"],
             Self::Supervised | Self::Graceful => &["supervise", "--no-restart", "--"],
         }
     }

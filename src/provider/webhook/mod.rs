@@ -58,7 +58,7 @@ pub const LISTED: u32 = 1000;
      http://host:port/path"
 )]
 pub struct ReplyUrlError {
-    /// The invalid URL.
+    /// The invalid URL, with its credentials and query hidden.
     pub url: String,
     /// The reason why it is invalid.
     pub why: String,
@@ -188,7 +188,8 @@ impl WebhookProvider {
     /// Fails if the URL is invalid or its scheme is not supported.
     pub fn reply_url(mut self, url: &str) -> Result<Self, ReplyUrlError> {
         let made = ReplyTo::new(url);
-        self.reply = Some(made.map_err(|why| ReplyUrlError { url: url.to_owned(), why })?);
+        self.reply =
+            Some(made.map_err(|why| ReplyUrlError { url: crate::redact::redact(url), why })?);
         Ok(self)
     }
 }

@@ -55,7 +55,7 @@ impl Signing {
             "github" => Some(Self::Hex("X-Hub-Signature-256".to_owned())),
             "hex" => header().map(Self::Hex),
             "base64" => header().map(Self::Base64),
-            "shown" => header().map(Self::Shown),
+            "token" | "shown" => header().map(Self::Shown),
             _ => None,
         }
     }

@@ -19,7 +19,7 @@ use crate::provider::reach::is_public;
     "invalid file source {url:?}: {why}; use an http:// or https:// URL, such as https://host/path"
 )]
 pub struct FilesFromError {
-    /// The invalid URL.
+    /// The invalid URL, with its credentials and query hidden.
     pub url: String,
     /// The reason why it is invalid.
     pub why: String,
@@ -53,7 +53,8 @@ impl Source {
 impl Sources {
     /// Allows what lies below this address.
     pub(crate) fn allow(&mut self, url: &str, inside: bool) -> Result<(), FilesFromError> {
-        let bad = |why: &str| FilesFromError { url: url.to_owned(), why: why.to_owned() };
+        let bad =
+            |why: &str| FilesFromError { url: crate::redact::redact(url), why: why.to_owned() };
         let mut below = Url::parse(url).map_err(|error| bad(&error.to_string()))?;
         if !matches!(below.scheme(), "http" | "https") {
             return Err(bad("the scheme is not supported"));

@@ -1,0 +1,155 @@
+//! Builds the bot of a node from three sources: the node's store and coordinator, the options that the
+//! author set in code, and the operator's settings. Settings override options.
+
+use std::time::Duration;
+
+use super::demo;
+use super::failure::Failure;
+use super::frame::{Entry, Frame, Program};
+use crate::bot::{Bot, BotBuilder, Coordination, Durability};
+use crate::config::{Layers, Settings};
+use crate::coordinator::{CoordinatorOptions, MemoryCoordinator};
+use crate::group::MemoryHub;
+use crate::provider::webchat::Webchat;
+use crate::provider::webhook::WebhookProvider;
+use crate::raft::Node;
+use crate::store::GroupStore;
+use crate::types::{Prefix, ReplicaId};
+
+/// The bot's namespace in the cluster. Stored data depends on it.
+const PREFIX: &str = "demo";
+/// Timeouts are added to instants, which `Duration::MAX` would overflow.
+const TIMEOUT_MAX: Duration = Duration::from_secs(u32::MAX as u64);
+
+/// Returns the bot's namespace.
+pub(crate) fn prefix() -> Result<Prefix, Failure> {
+    Prefix::new(PREFIX).map_err(|error| Failure::Other(error.to_string()))
+}
+
+/// Returns the default options, with a placeholder coordinator that is never opened.
+pub(crate) fn default_options() -> Coordination {
+    Coordination::new(MemoryCoordinator::new(&MemoryHub::new(), "placeholder"))
+}
+
+/// Copies the author's options into the settings that the operator has not set.
+pub(crate) fn apply_defaults(options: &Coordination, layers: &Layers, settings: &mut Settings) {
+    for (key, option, setting) in [
+        ("turn_wait", options.turn_wait, &mut settings.turn_wait),
+        ("step_timeout", options.step_timeout, &mut settings.settle),
+        ("shutdown_timeout", options.stop_within, &mut settings.stop_within),
+    ] {
+        if !layers.is_set(key) && !option.is_zero() {
+            *setting = option.min(TIMEOUT_MAX);
+        }
+    }
+    if !layers.is_set("sticky") {
+        settings.sticky = options.sticky.is_some();
+    }
+}
+
+/// The author's bot, checked for options that a node cannot use.
+pub(crate) struct Draft {
+    builder: BotBuilder,
+    options: Coordination,
+    frame: Frame,
+}
+
+impl Draft {
+    /// Takes the author's options out of `builder` or `program`, and applies them to `settings`.
+    ///
+    /// An unusable option is an error for an `App`. Programs that call `run` or `main_with` have always
+    /// started with such options, so they get a warning.
+    pub(crate) fn new(
+        mut builder: BotBuilder,
+        program: &Program,
+        layers: &Layers,
+        settings: &mut Settings,
+    ) -> Result<Self, Failure> {
+        let (store, own) = builder.take_store_and_coordination();
+        let mut unusable = Vec::new();
+        if store.is_some() {
+            unusable.push(
+                "the store passed to `BotBuilder::store` cannot be used, because a node stores its \
+                 data in the cluster; remove the call, or embed the bot in your own `main`"
+                    .to_owned(),
+            );
+        }
+        if own.is_some() || program.custom_coordinator {
+            unusable.push(
+                "the coordinator passed to `Coordination::new` cannot be used, because a node \
+                 coordinates through the cluster; remove `BotBuilder::coordination`, and change \
+                 the options that `App::coordination` passes to you"
+                    .to_owned(),
+            );
+        }
+        let mut options =
+            own.or_else(|| program.coordination.clone()).unwrap_or_else(default_options);
+        unusable.extend(reset_unusable(&mut options));
+        if program.entry == Entry::App && !unusable.is_empty() {
+            return Err(Failure::Usage(unusable.join(". Also, ")));
+        }
+        for why in unusable {
+            tracing::warn!("ignoring an option of this program: {why}");
+        }
+        apply_defaults(&options, layers, settings);
+        Ok(Self { builder, options, frame: program.frame(settings.demo_webhook) })
+    }
+
+    /// Builds the bot on this node.
+    pub(crate) async fn build(self, settings: &Settings, node: &Node) -> Result<Bot, Failure> {
+        let Self { mut builder, options, frame } = self;
+        let store = GroupStore::new(node.as_group(), prefix()?);
+        let session =
+            CoordinatorOptions { lease: settings.lease, replica_id: Some(ReplicaId::random()) };
+        let coordination = Coordination {
+            coordinator: std::sync::Arc::new(store.coordinator(session)),
+            turn_wait: settings.turn_wait,
+            step_timeout: settings.settle,
+            stop_within: settings.stop_within,
+            sticky: settings.sticky.then(|| options.sticky.unwrap_or_default()),
+            ..options
+        };
+        if frame == Frame::Demo {
+            let mut webhook = WebhookProvider::new(demo::WEBHOOK);
+            if let Some(url) = &settings.reply_url {
+                webhook =
+                    webhook.reply_url(url).map_err(|error| Failure::Usage(error.to_string()))?;
+            }
+            builder = builder.provider(webhook);
+        } else if settings.reply_url.is_some() {
+            tracing::warn!(
+                "`reply_url` has no effect, because this node has no demo webhook; set it in the \
+                 table of a `webhook` provider instead"
+            );
+        }
+        let builder = builder
+            .provider(Webchat::with_access(settings.webchat))
+            .store(store)
+            .coordination(coordination);
+        builder.build().await.map_err(|error| Failure::Usage(error.to_string()))
+    }
+}
+
+/// Resets the options that a node cannot use, and describes each of them.
+fn reset_unusable(options: &mut Coordination) -> Vec<String> {
+    let mut unusable = Vec::new();
+    if options.durability.take_if(|durability| *durability == Durability::Off).is_some() {
+        unusable.push(
+            "`Durability::Off` cannot be used, because a node always stores messages and replies \
+             before it acknowledges them; remove the option"
+                .to_owned(),
+        );
+    }
+    // `apply_defaults` skips a timeout of zero.
+    for (name, timeout) in [
+        ("turn_wait", Some(options.turn_wait)),
+        ("step_timeout", Some(options.step_timeout)),
+        ("shutdown_timeout", Some(options.stop_within)),
+        ("handover.ttl", options.handover.ttl.take_if(|ttl| ttl.is_zero())),
+    ] {
+        if timeout.is_some_and(|timeout| timeout.is_zero()) {
+            unusable.push(format!("`{name}` is zero; use a duration greater than zero"));
+        }
+    }
+    unusable
+}
