@@ -219,8 +219,8 @@ impl BotBuilder {
 
     /// Adds a scheduled job. The handler is an async function or closure that takes `&mut Tick`.
     ///
-    /// A job with an [ID](Job::id) is durable, and each occurrence runs on one replica. A job
-    /// without an ID runs on every replica.
+    /// A job with an [id](Job::id) is durable, and each occurrence runs on one replica. A job
+    /// without an id runs on every replica.
     pub fn job<F>(mut self, job: Job, handler: F) -> Self
     where
         F: Clone + AsyncFnOnce(&mut Tick) -> Result + for<'a> JobHandler<'a>,

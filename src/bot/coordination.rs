@@ -61,8 +61,8 @@ impl Coordination {
     /// Sets how a replica retains a chat's turn between messages while no other replica needs it.
     /// Defaults to [`Sticky::default`]. With `None`, each message acquires a new turn.
     ///
-    /// Without durability, a retained turn saves a commit per message. With durability enabled, the
-    /// turn is released, but consecutive messages of a chat reuse one fencing token.
+    /// Without durability, a retained turn saves a commit per message. With durability, the turn is
+    /// released, but consecutive messages of a chat reuse one fencing token.
     #[must_use]
     pub fn sticky(mut self, sticky: impl Into<Option<Sticky>>) -> Self {
         self.sticky = sticky.into();

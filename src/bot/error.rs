@@ -36,7 +36,7 @@ pub enum ReplyError {
     /// The bot has no provider for the chat's channel.
     #[error("no provider named {channel:?}; add it with Bot::builder().provider(..)")]
     NoProvider {
-        /// The channel, which is a provider's ID.
+        /// The channel, which is a provider's id.
         channel: String,
     },
     /// The reply exceeds the size limit for stored values.
@@ -50,7 +50,7 @@ pub enum ReplyError {
     /// The platform does not support the content.
     #[error(transparent)]
     Content(#[from] ContentError),
-    /// The provider failed to send the reply. This occurs only without durability; with it, the
+    /// The provider failed to send the reply. This occurs only if durability is off. Otherwise, the
     /// outbox sends the reply later.
     #[error(transparent)]
     Provider(#[from] SendError),
@@ -253,16 +253,16 @@ pub enum Fault {
     /// The bot has no provider.
     #[error("the bot has no provider; add one with .provider(..)")]
     NoProvider,
-    /// Two providers have the same ID.
-    #[error("two providers have the ID {id:?}; give each a unique ID")]
+    /// Two providers have the same id.
+    #[error("two providers have the id {id:?}; give each a unique id")]
     ProviderTwice {
-        /// The duplicate ID.
+        /// The duplicate id.
         id: String,
     },
-    /// A provider's ID is invalid.
+    /// A provider's id is invalid.
     #[error("provider {id:?}: {why}")]
     ProviderName {
-        /// The invalid ID.
+        /// The invalid id.
         id: String,
         /// The validation error.
         why: String,
@@ -328,18 +328,18 @@ pub enum Fault {
         /// The store's prefix.
         store: String,
     },
-    /// A job's ID is invalid.
-    #[error("invalid job ID {id:?}: {why}")]
+    /// A job's id is invalid.
+    #[error("invalid job id {id:?}: {why}")]
     JobId {
-        /// The invalid ID.
+        /// The invalid id.
         id: String,
         /// The validation error.
         why: String,
     },
-    /// Two jobs have the same ID.
-    #[error("two jobs have the ID {id:?}; give each a unique ID")]
+    /// Two jobs have the same id.
+    #[error("two jobs have the id {id:?}; give each a unique id")]
     JobTwice {
-        /// The duplicate ID.
+        /// The duplicate id.
         id: String,
     },
     /// A job's period or cron expression is invalid.
@@ -368,8 +368,8 @@ pub enum Fault {
     },
     /// A job is durable, but the store does not support scheduled tasks.
     #[error(
-        "job {job} has an ID, but the store does not support durable jobs; use a cluster's \
-         store, or remove the ID"
+        "job {job} has an id, but the store does not support durable jobs; use a cluster's \
+         store, or remove the id"
     )]
     JobNotDurable {
         /// A description of the job.
@@ -392,7 +392,7 @@ pub enum Fault {
          store that supports Feature::Durability"
     )]
     NotListed {
-        /// The provider's ID.
+        /// The provider's id.
         id: String,
     },
     /// A provider's settings are invalid, for example because a secret is empty.

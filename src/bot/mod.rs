@@ -80,15 +80,15 @@
 //! With [`Durability::On`], which is the default in a cluster:
 //!
 //! - Each chat's messages are handled in order, by one replica at a time, and take effect once.
-//! - A step is a transaction. Its replies, its new state and the acknowledgment of the message are
+//! - A step is a transaction. Its replies, its new state and the acknowledgement of the message are
 //!   committed together. If the commit fails, the message is redelivered. A step that runs for
 //!   more than 100 ms commits its replies early.
-//! - A step that runs again does not repeat its replies, because each reply has a deterministic ID.
+//! - A step that runs again does not repeat its replies, because each reply has a deterministic id.
 //!   Delivery to the platform is at-least-once by default; see [`OnUnknown`].
 //! - If a replica fails, another one resumes each [persistent](Flow::persistent) or
 //!   [forwarded](Flows::Forward) flow at its current step. The [`Fallback`] applies to all other
 //!   conversations.
-//! - Timeouts and idle reminders act only while the replica holds the chat's turn.
+//! - Timeouts and idle reminders fire only while the replica holds the chat's turn.
 //!
 //! External side effects, such as payments, run again when a handler or step runs again. Make them
 //! idempotent, or pass [`Ctx::fence`] to the external system so that it can reject stale requests.
@@ -216,7 +216,7 @@ impl Bot {
     /// Prepares for shutdown by transferring work to other replicas. Call this only if other
     /// replicas are running.
     ///
-    /// The bot gives up the providers that it leads and stops claiming jobs. After `notice`, which
+    /// The bot steps down as leader of its providers and stops claiming jobs. After `notice`, which
     /// gives load balancers time to react, it rejects new messages. It still handles the messages
     /// that it has accepted.
     pub fn drain(&self, notice: Duration) {
@@ -239,8 +239,8 @@ impl Bot {
         self.life.started().await;
     }
 
-    /// Waits until the bot has started, and leads and is connected to every provider that allows
-    /// only one connection. On a standby replica, this stays pending.
+    /// Waits until the bot has started and, for every provider that allows only one connection, is
+    /// the leader and is connected. On a standby replica, this stays pending.
     pub async fn ready(&self) {
         self.life.ready().await;
     }
@@ -283,13 +283,13 @@ impl Bot {
         self.life.runtime.store.clone()
     }
 
-    /// Returns the providers' webhooks, each paired with its provider's ID.
+    /// Returns the providers' webhooks, each paired with its provider's id.
     pub fn webhooks(&self) -> Vec<(String, Arc<dyn Webhook>)> {
         let providers = &self.life.runtime.providers;
         providers.iter().filter_map(|(id, p)| p.webhook().map(|hook| (id.clone(), hook))).collect()
     }
 
-    /// Returns `true` if the bot has a provider with this ID.
+    /// Returns `true` if the bot has a provider with this id.
     pub fn has_provider(&self, id: &str) -> bool {
         self.life.runtime.providers.contains_key(id)
     }

@@ -57,7 +57,7 @@ pub(crate) enum Verb {
     Replace(ReplaceArgs),
     /// Transfer Raft leadership to another voter
     YieldLeader(CallArgs),
-    /// Show the nodes, sessions, leads and turns of the cluster
+    /// Show the nodes, sessions, leader leases and turns of the cluster
     Status(CallArgs),
     /// Print a single-use login link for the web console
     Console(CallArgs),

@@ -40,7 +40,7 @@ pub enum NodeError {
         /// The condition that the node is waiting for.
         why: String,
     },
-    /// The data is damaged, and the node knows no peer to copy it from.
+    /// The data is damaged, and the node has no known peer to copy it from.
     #[error(
         "the data in {dir} is damaged ({why}), and this node has no peer with a copy; move the directory away \
          and run `botmesh restore` with the latest backup"

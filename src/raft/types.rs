@@ -63,7 +63,7 @@ pub struct Peer {
     /// A random value that the node saves to disk before it joins. It makes join requests
     /// idempotent.
     pub nonce: u128,
-    /// The member that this node replaces, which is the same machine's identity from before it lost
+    /// The member that this node replaces. This is the id that the same machine had before it lost
     /// its data. The membership change that promotes this node to voter also removes that member.
     pub replaces: Option<NodeId>,
 }

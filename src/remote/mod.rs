@@ -119,12 +119,12 @@ impl RemoteGroup {
     /// the cluster secret. To use a custom CA, see [`RemoteGroup::connect_with`].
     ///
     /// The connection follows a rotation of the cluster secret. A secret from [`Secret::from_file`] is reloaded
-    /// when its file changes. For any other, call [`Secret::renew`] on a clone.
+    /// when its file changes. For any other secret, call [`Secret::renew`] on a clone.
     ///
     /// # Errors
     ///
-    /// Fails immediately if every node rejects the connection permanently, or after 10 seconds if
-    /// no node is reachable.
+    /// Fails immediately if the address list is empty or invalid, or if every node rejects the
+    /// connection permanently. Fails after 10 seconds if no node is reachable.
     pub async fn connect<A: Into<String>>(
         addresses: impl IntoIterator<Item = A>,
         secret: Secret,

@@ -39,14 +39,14 @@ const HIDDEN: &[&str] = &["clock", "codec", "config", "group", "machine"];
 
 struct Checker {
     terms: Vec<(Regex, &'static str)>,
-    /// Code spans and link targets, which hold names and not prose.
+    /// Code spans, link targets, paths and file names, which hold names and not prose.
     names: Regex,
 }
 
 impl Checker {
     fn new() -> Self {
         let compile = |&(old, new)| (Regex::new(&format!(r"(?i)\b({old})\b")).unwrap(), new);
-        let names = Regex::new(r"`[^`\n]*`|\]\([^)]*\)|\w+::\w+").unwrap();
+        let names = Regex::new(r"`[^`\n]*`|\]\([^)]*\)|\w+(::|\.)\w+").unwrap();
         Self { terms: TERMS.iter().map(compile).collect(), names }
     }
 

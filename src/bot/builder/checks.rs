@@ -22,7 +22,7 @@ impl BotBuilder {
             if let Err(why) = provider.validate() {
                 faults.push(Fault::ProviderSettings { id: id.clone(), why });
             }
-            if let Err(error) = crate::types::check_name("provider ID", &id) {
+            if let Err(error) = crate::types::check_name("provider id", &id) {
                 faults.push(Fault::ProviderName { id, why: error.to_string() });
             } else if providers.insert(id.clone(), provider.clone()).is_some() {
                 faults.push(Fault::ProviderTwice { id });

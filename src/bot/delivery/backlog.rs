@@ -29,9 +29,11 @@ const REDACT_BYTES_MIN: usize = 6;
 pub struct ReplyBacklog {
     /// The provider's id.
     pub provider: String,
-    /// Replies that are not sent yet. At most 64 are counted per chat, as of its last attempt.
+    /// The number of replies that have not been sent yet. At most 64 are counted per chat, as of
+    /// that chat's last send attempt.
     pub unsent: u64,
-    /// Replies that have failed and are being retried. Each one holds up the rest of its chat.
+    /// The number of replies that have failed and are being retried. Each one blocks the later
+    /// replies in its chat.
     pub failing: u64,
     /// How long the oldest unsent reply has waited at this replica.
     pub oldest: Duration,

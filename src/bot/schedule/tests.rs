@@ -134,7 +134,7 @@ fn g4_a_job_that_cannot_be_is_named_with_what_is_wrong() {
     }
     assert!(faults(&Job::every("5m").zone("Asia/Tokyo")).contains("only to cron schedules"));
     assert!(faults(&Job::every("5m").id("")).contains("empty"));
-    assert!(faults(&Job::every("5m").id("x".repeat(600))).contains("invalid job ID"));
+    assert!(faults(&Job::every("5m").id("x".repeat(600))).contains("invalid job id"));
     assert!(faults(&Job::every("5m").attempts(0)).contains("attempts"));
     assert!(faults(&Job::every("5m").missed(Missed::All(0))).contains("All(0)"));
 }

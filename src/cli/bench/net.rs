@@ -158,7 +158,7 @@ impl Namespaces {
         let spaces = Self { name, nodes, subnet: random.random_range(1..255) };
         spaces.make().map_err(|why| {
             Failure::Forbidden(format!(
-                "cannot create network namespaces (this needs root and iproute2): {why}"
+                "cannot create network namespaces on this machine (needs root and iproute2): {why}"
             ))
         })?;
         Ok(spaces)

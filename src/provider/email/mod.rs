@@ -27,9 +27,9 @@
 //!
 //! # Mail loops
 //!
-//! Automated emails, such as bounces, mailing list posts and out-of-office replies (RFC 3834),
-//! start no turn. [`Email::rate_limit`] stops auto-responders that do not identify themselves. The
-//! bot marks its own replies as automated.
+//! Automated emails, such as bounces, mailing list posts and out-of-office replies (RFC 3834), do
+//! not start a turn. [`Email::rate_limit`] stops auto-responders that do not identify themselves.
+//! The bot marks its own replies as automated.
 
 pub(crate) mod account;
 pub(crate) mod automatic;

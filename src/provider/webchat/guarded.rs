@@ -95,7 +95,7 @@ impl Webhook for GuardedWebchat {
             ("GET", path) if path.starts_with(FILES) => {
                 files::file(&path[FILES.len()..], store).await
             }
-            _ => not_found("unknown path: POST {id, chat, text} to /webhooks/webchat"),
+            _ => not_found("route not found; POST {id, chat, text} to /webhooks/webchat"),
         }
     }
 

@@ -21,7 +21,7 @@ use crate::provider::reach::is_public;
 pub struct FilesFromError {
     /// The invalid URL, with its credentials and query hidden.
     pub url: String,
-    /// The reason why it is invalid.
+    /// The validation error.
     pub why: String,
 }
 

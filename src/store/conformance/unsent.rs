@@ -20,7 +20,10 @@ pub async fn g3_unsent_replies_are_told_to_their_sender(rig: &Rig) {
     store.commit(Authority::Turn(&turn), replies.map(send).into()).await.unwrap();
     let ids = async |sender, after, limit| {
         let unsent = store.unsent_replies(&name, sender, after, limit).await.unwrap()?;
-        assert!(unsent.in_doubt.is_empty(), "no reply must be in doubt without a change of owner");
+        assert!(
+            unsent.in_doubt.is_empty(),
+            "replies must not be in doubt if the owner never changed"
+        );
         Some(unsent.entries.into_iter().map(|entry| entry.id).collect::<String>())
     };
     let me = turn.incarnation();
