@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use super::archive::BACKLOG_STEP_MS;
 use super::command::{Batch, ClientId, Command};
 use super::facts::PrefixId;
 use super::levels::LEVEL_INTERRUPTIONS;
@@ -19,11 +20,15 @@ impl Machine {
     /// Applies one entry. `effects` is appended to, in order.
     pub fn apply(&mut self, _index: u64, batch: &Batch, effects: &mut Vec<Effect>) -> BatchReply {
         let now_ms = &mut self.tables.meta.now_ms;
+        let is_step_due = batch.stamp_ms / BACKLOG_STEP_MS > *now_ms / BACKLOG_STEP_MS;
         *now_ms = batch.stamp_ms.max(*now_ms);
         if let Err(refused) = self.admit_batch(batch) {
             return refused;
         }
         self.sweep(effects);
+        if is_step_due {
+            self.sweep_archive_backlog();
+        }
         self.go_on_ending(batch.commands.len(), effects);
         let renewed_before = self.tables.meta.mark_ms;
         effects.reserve(batch.commands.len());

@@ -40,15 +40,20 @@ pub(crate) fn encode_onto<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
 
 /// Without copying strings and bytes.
 pub(crate) fn decode_borrowed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, LoadError> {
-    let (value, read) = bincode::serde::borrow_decode_from_slice(bytes, config())
-        .map_err(|error| LoadError::Corrupt(error.to_string()))?;
-    if read != bytes.len() {
-        return Err(LoadError::Corrupt(format!(
-            "{} unexpected trailing bytes",
-            bytes.len() - read
-        )));
+    let (value, rest) = decode_first(bytes)?;
+    if !rest.is_empty() {
+        return Err(LoadError::Corrupt(format!("{} unexpected trailing bytes", rest.len())));
     }
     Ok(value)
+}
+
+/// Decodes the value that `bytes` begin with, and returns it with the rest.
+pub(crate) fn decode_first<'a, T: Deserialize<'a>>(
+    bytes: &'a [u8],
+) -> Result<(T, &'a [u8]), LoadError> {
+    let (value, read) = bincode::serde::borrow_decode_from_slice(bytes, config())
+        .map_err(|error| LoadError::Corrupt(error.to_string()))?;
+    Ok((value, &bytes[read..]))
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LoadError> {

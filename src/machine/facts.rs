@@ -319,7 +319,8 @@ pub(crate) fn pack_entry(mut chat: ShortBytes, number: u64) -> ShortBytes {
     chat
 }
 
-fn unpack_number(packed: &[u8]) -> u64 {
+/// The number in the part of an entry's packed key that follows the chat.
+pub(crate) fn unpack_number(packed: &[u8]) -> u64 {
     packed[1..].iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 

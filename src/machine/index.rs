@@ -70,6 +70,8 @@ pub(crate) struct Index {
     pub(crate) seen: Arrivals,
     /// Ids of the entries that long outboxes know.
     pub(crate) send_ids: DigestSet,
+    /// Outboxes with sent replies that wait to be archived.
+    pub(crate) archive_backlog: BTreeSet<Arc<ChatName>>,
     /// Tasks by when they are due.
     pub(crate) due: BTreeSet<(PrefixId, u64, TaskKey)>,
     /// Idempotency keys by when they end.
@@ -108,6 +110,7 @@ impl Index {
         }
         index.build_queues(tables)?;
         index.build_outboxes(tables)?;
+        index.archive_backlog = tables.archive_backlog().collect();
         for (key, row) in tables.rows.matching(|row| row.expires_ms.is_some()) {
             if let Some(expires) = row.expires_ms {
                 index.row_ends.insert((expires, key.pack()[..].into()));
@@ -239,6 +242,8 @@ pub(crate) struct Progress {
     pub(crate) ids_with_chats_from: Option<u64>,
     /// How much of what the dead left this entry has freed.
     pub(crate) freed: usize,
+    /// Bytes that archiving has brought from disk into memory.
+    pub(crate) loaded_bytes: usize,
     /// Queues in which the dead have nothing: whoever ended since left nothing either.
     pub(crate) reaped: Hashed<QueueKey, ()>,
 }

@@ -19,6 +19,7 @@ impl Machine {
         self.check_journal();
         self.check_interruptions();
         self.check_outboxes();
+        self.check_archive();
         self.check_doubts();
         self.check_rest();
         self.check_index();
@@ -142,7 +143,9 @@ impl Machine {
             assert_eq!(ids.len() as u64, outbox.ids(), "{chat:?} knows each id once");
             let entries = self.outbox(prefix, &chat.chat, 0, usize::MAX);
             let numbers = entries.iter().map(|entry| entry.number);
-            assert!(numbers.eq(outbox.first..=outbox.last), "{chat:?} has no gap");
+            let first = entries.first().map_or(outbox.first, |entry| entry.number);
+            assert!((outbox.listed_from()..=outbox.first).contains(&first), "{chat:?}");
+            assert!(numbers.eq(first..=outbox.last), "{chat:?} has no gap");
             let next = entries.iter().find(|entry| entry.number > outbox.sent);
             assert!(next.is_none_or(|entry| entry.unsent), "{chat:?} waits for a send");
             match outbox.owner {

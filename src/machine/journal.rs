@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::command::{Admit, Authority, Command};
 use super::commit::Draft;
+use super::facts::ChatName;
 use super::index::turn_of;
 use super::levels::LEVEL_INTERRUPTIONS;
 use super::limits::{check_key, check_value};
@@ -99,6 +100,9 @@ impl Machine {
             attempts: 0,
         };
         let prefix_id = self.prefix_id(prefix).expect("the caller interned it");
+        if self.tables.archived_ids.len() > 0 && !self.tables.queues.contains(&queue) {
+            self.read_ahead_ids(ChatName { prefix: prefix_id, chat: message.chat.as_str().into() });
+        }
         let owner = self.channel_owner(prefix_id, &message.chat, owner);
         let key = self.enqueue(&queue, owner, effects);
         self.tables.journal.insert(key, Arc::new(record));

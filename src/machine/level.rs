@@ -91,6 +91,7 @@ impl Machine {
         }
         if level > self.level() {
             self.tables.levels.insert((), level);
+            self.index.archive_backlog = self.tables.archive_backlog().collect();
         }
         Reply::Done
     }
@@ -110,10 +111,10 @@ mod tests {
     /// A new table needs a higher level, as a new command does: an older program refuses its records.
     #[test]
     fn m5_every_table_is_counted_in_the_level() {
-        let known: Vec<u8> = (1..=19).chain(21..=25).collect();
+        let known: Vec<u8> = (1..=19).chain(21..=27).collect();
         assert_eq!(
             (Tables::TAGS, LEVEL),
-            (&known[..], 8),
+            (&known[..], 9),
             "list it under its level, and raise that"
         );
     }

@@ -15,7 +15,8 @@ pub const LEVEL_LOWEST: u32 = 1;
 /// | 6 | `Op::Begin`, `EndReason::GivenUp`; ends of processes count for messages; message ids are their chat's; table 24 |
 /// | 7 | `Op::Reassign`, `Op::GiveUp` |
 /// | 8 | replies in doubt are recorded; table 25 |
-pub const LEVEL: u32 = 8;
+/// | 9 | sent replies and their ids are archived; tables 26, 27 |
+pub const LEVEL: u32 = 9;
 
 /// From this level on, a session that has much ends in slices.
 pub(crate) const LEVEL_SLICES: u32 = 4;
@@ -35,3 +36,6 @@ pub(crate) const LEVEL_REASSIGN: u32 = 7;
 
 /// From this level on, the state says which replies may have gone out already.
 pub(crate) const LEVEL_DOUBTS: u32 = 8;
+
+/// From this level on, sent replies and their ids move to the archive.
+pub(crate) const LEVEL_ARCHIVE: u32 = 9;

@@ -20,6 +20,7 @@
 //! | `session_reaper` | the end of a session that holds much, in slices |
 //! | `interruptions` | messages that were being handled when a process ended |
 //! | `unsent` | replies that wait, and which of them may have gone out |
+//! | `archive`, `segment` | sent replies and their ids, packed on disk |
 //! | `rekey` | a chat's key that changes |
 //! | `views` | the reading side |
 //! | `table`, `shard`, `tables`, `index`, `digest_set` | how the state is kept |
@@ -30,6 +31,7 @@
 //! | `invariants` | what must hold after every apply |
 
 pub(crate) mod apply;
+pub(crate) mod archive;
 pub(crate) mod arrivals;
 pub(crate) mod channel_owners;
 pub(crate) mod command;
@@ -59,6 +61,7 @@ pub(crate) mod records;
 pub(crate) mod rekey;
 pub(crate) mod reply;
 pub(crate) mod rows;
+pub(crate) mod segment;
 pub(crate) mod session_reaper;
 pub(crate) mod sessions;
 pub(crate) mod shard;

@@ -5,8 +5,8 @@
 //! anything is unsent, so sends of a later turn queue behind those of an earlier one (guarantee E2). An
 //! entry that only has to be listed counts as sent once those before it are.
 //!
-//! The id of an entry is known as long as it is listed and for a bounded time after, so a step that
-//! runs again adds nothing.
+//! The ids of all listed entries and of the newest [`IDS_MAX`] are known, so a step that runs again adds
+//! nothing. Sent entries and their ids move on to the [archive](super::archive).
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::digest::Digest;
 use super::encoding::ShortBytes;
 use super::facts::{ChatName, EntryFacts, EntryRef, Outbox, PrefixId, pack_entry, send_digest};
 use super::index::SEARCHED_IDS_MAX;
-use super::paged::{Fetch, PackedKey, unpack};
+use super::paged::{BodyReader, Fetch, PackedKey, unpack};
 use super::records::OutboxEntry;
 use super::reply::{Effect, Reply};
 use super::state::Machine;
@@ -24,8 +24,8 @@ use super::tables::Tables;
 use crate::types::{Incarnation, Prefix};
 
 /// How many ids of a chat's newest entries are known, listed or not.
-const IDS_MAX: u64 = 1_000;
-// So an outbox that has become too long to be searched stays so.
+pub(crate) const IDS_MAX: u64 = 1_000;
+// So forgetting ids never makes an outbox short enough to be searched again.
 const _: () = assert!(IDS_MAX > SEARCHED_IDS_MAX);
 
 impl Tables {
@@ -110,6 +110,9 @@ impl Machine {
         if outbox.ids() >= SEARCHED_IDS_MAX {
             self.index.send_ids.insert(id);
         }
+        if keep > outbox.keep && found.is_some() {
+            self.cut_unlisted_replies(name, &outbox);
+        }
         outbox.last += 1;
         outbox.keep = keep;
         let number = outbox.last;
@@ -138,10 +141,12 @@ impl Machine {
     }
 
     pub(crate) fn knows_id(&self, chat: &Arc<ChatName>, outbox: &Outbox, id: &Digest) -> bool {
-        match outbox.ids() > SEARCHED_IDS_MAX {
-            true => self.index.send_ids.contains(id),
-            false => self.tables.known_ids(chat, outbox).any(|known| known == *id),
-        }
+        let is_recent = if outbox.ids() > SEARCHED_IDS_MAX {
+            self.index.send_ids.contains(id)
+        } else {
+            self.tables.known_ids(chat, outbox).any(|known| known == *id)
+        };
+        is_recent || self.has_archived_id(chat, outbox, id)
     }
 
     /// Who is to send: its channel's owner, else the replica that commits, else any.
@@ -245,10 +250,9 @@ impl Machine {
 
     /// Takes entries that are no longer listed out, and forgets ids that are too old.
     fn trim_and_store(&mut self, chat: &Arc<ChatName>, outbox: Outbox) {
-        let Outbox { last, sent, first, known, keep, .. } = outbox;
-        let listed = first.max((sent + 1).saturating_sub(u64::from(keep)));
+        let Outbox { last, first, known, .. } = outbox;
+        let listed = first.max(outbox.listed_from());
         let remembered = known.max((last + 1).saturating_sub(IDS_MAX)).min(listed);
-        self.tables.outboxes.set(chat, &Outbox { first: listed, known: remembered, ..outbox });
         for number in first..listed {
             let key = chat.entry(number);
             let entry = self.tables.entries.remove(&key).expect("a listed entry exists");
@@ -259,6 +263,9 @@ impl Machine {
             let digest = self.tables.sent_ids.remove(&key).expect("a known id is stored");
             self.index.send_ids.remove(&digest);
         }
+        let mut outbox = Outbox { first: listed, known: remembered, ..outbox };
+        self.archive(chat, &mut outbox);
+        self.tables.outboxes.set(chat, &outbox);
     }
 
     /// The session that is to send what a chat's outbox holds.
@@ -286,8 +293,20 @@ impl Machine {
         after: u64,
         limit: usize,
     ) -> Fetch<Vec<OutboxEntry>> {
+        self.fetch_outbox_within(prefix, chat, after, limit, usize::MAX)
+    }
+
+    /// As [`Machine::fetch_outbox`], but stops at the entry or segment with which `bytes` are reached.
+    pub(crate) fn fetch_outbox_within(
+        &self,
+        prefix: &Prefix,
+        chat: &str,
+        after: u64,
+        limit: usize,
+        bytes: usize,
+    ) -> Fetch<Vec<OutboxEntry>> {
         let Some(prefix) = self.prefix_id(prefix) else { return Fetch::Ready(Vec::new()) };
-        self.fetch_entries(&Arc::new(ChatName { prefix, chat: chat.into() }), after, limit)
+        self.fetch_entries(&Arc::new(ChatName { prefix, chat: chat.into() }), after, limit, bytes)
     }
 
     pub(crate) fn fetch_entries(
@@ -295,9 +314,39 @@ impl Machine {
         chat: &Arc<ChatName>,
         after: u64,
         limit: usize,
+        bytes: usize,
     ) -> Fetch<Vec<OutboxEntry>> {
-        let entries =
-            self.tables.entries.range_within(&chat.entry(after.saturating_add(1)), chat.pack());
-        Fetch::all(entries.take(limit).collect(), EntryFacts::into_entry)
+        let Some(outbox) = self.tables.outboxes.get(chat) else { return Fetch::Ready(Vec::new()) };
+        let from = after.saturating_add(1).max(outbox.listed_from());
+        // Takes `count` entries of `len` bytes if there is room for any.
+        let mut room = (limit, bytes.max(1));
+        let mut take = |count: u64, len: usize| {
+            let has_room = room.0 > 0 && room.1 > 0;
+            room = (room.0.saturating_sub(count as usize), room.1.saturating_sub(len));
+            has_room
+        };
+        let mut segments = Vec::new();
+        if from < outbox.first {
+            for (first, segment, body) in self.tables.archived_replies.segments(chat, from) {
+                let skipped = from.saturating_sub(first);
+                if !take(segment.count - skipped, body.len()) {
+                    break;
+                }
+                segments.push((skipped, body));
+            }
+        }
+        let recent = self.tables.entries.range_within(&chat.entry(from), chat.pack());
+        let recent: Vec<_> = recent.take_while(|(_, body)| take(1, body.len())).collect();
+        let needs_disk = segments.iter().any(|(_, body)| body.is_on_disk())
+            || recent.iter().any(|(_, body)| body.is_on_disk());
+        Fetch::new(needs_disk, move || {
+            let (mut entries, mut reader) = (Vec::new(), BodyReader::default());
+            for (skipped, body) in &segments {
+                let replies = EntryFacts::replies(EntryFacts::skip(reader.read(body), *skipped));
+                entries.extend(replies.take(limit - entries.len()));
+            }
+            entries.extend(recent.iter().map(|(facts, body)| facts.into_entry(reader.read(body))));
+            entries
+        })
     }
 }

@@ -13,7 +13,7 @@
 //! * Nothing remembers who held the old key, so no replica's memory of it is fresh (guarantee C2).
 //! * What waits, and what is still to be sent, is whose the new key's is, where its channel has an owner (from
 //!   [`LEVEL_REKEY_HOME`] on; before, it stayed with whoever had it).
-//! * It is the one command that may read from disk: the bodies of the rows and replies that it moves.
+//! * It may read from disk: the bodies of the rows and replies that it moves.
 //! * Where both keys have a row, nothing is done, or the new key's stays: the caller says which.
 
 use std::sync::Arc;
@@ -307,7 +307,8 @@ impl Machine {
         &mut self,
         chat: &Arc<ChatName>,
     ) -> (Vec<OutboxEntry>, Option<crate::types::Incarnation>) {
-        let entries = self.fetch_entries(chat, 0, usize::MAX).wait();
+        let entries = self.fetch_entries(chat, 0, usize::MAX, usize::MAX).wait();
+        self.remove_archive(chat);
         let outbox = self.tables.outboxes.remove(chat).expect("the caller found it");
         match outbox.owner.and_then(|owner| self.index.holdings.get_mut(&owner)) {
             Some(holdings) => drop(holdings.outboxes.remove(chat)),

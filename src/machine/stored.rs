@@ -241,8 +241,9 @@ impl Frozen {
 
     /// Writes the pages that `sink` lacks.
     pub(crate) fn write_pages<S: PageSink>(&self, sink: &mut S) -> Result<SavedPages, S::Error> {
-        let trees =
-            self.tables.trees().map(|(tag, tree)| Ok((tag, tree.clone(), tree.write(tag, sink)?)));
+        // Older programs do not know the archive's tables, so those are left out until they are used.
+        let trees = self.tables.trees().filter(|(_, tree)| !tree.is_apart_and_unused());
+        let trees = trees.map(|(tag, tree)| Ok((tag, tree.clone(), tree.write(tag, sink)?)));
         Ok(SavedPages { trees: trees.collect::<Result<_, _>>()?, evicted: 0, from: Arc::default() })
     }
 
@@ -268,6 +269,11 @@ impl SavedPages {
         self.trees
             .iter()
             .flat_map(|(tag, _, saved)| saved.directory().map(|(low, pages)| (*tag, low, pages)))
+    }
+
+    /// Bytes of the bodies that are stored apart from their pages.
+    pub(crate) fn apart_bytes(&self) -> u64 {
+        self.trees.iter().map(|(_, _, saved)| saved.apart_bytes()).sum()
     }
 
     /// Takes some bodies out of the machine's memory; whether there is more to do.

@@ -17,6 +17,7 @@ use super::line::Line;
 use super::paged::{PagedChanges, PagedTable, Tree};
 use super::records::{JournalRecord, Limits, LoadError};
 use super::reply::{EndReason, Grant, Reply};
+use super::segment::{self, Segment};
 use super::shard::Sorted;
 use super::table::{FrozenTable, SavePointTable, Table};
 use crate::types::{Fence, Incarnation, NodeId, Prefix, ProcessToken, TicketId};
@@ -375,6 +376,10 @@ tables! {
     24 interrupted: Table<TicketKey, Interrupted>, FEW;
     /// Outboxes with unsent replies that may have gone out.
     25 doubts: Table<Arc<ChatName>, Doubt>, FEW;
+    /// Ids of older replies.
+    26 archived_ids: PagedTable<Segment<{ segment::IDS }>>;
+    /// Older replies that are listed.
+    27 archived_replies: PagedTable<Segment<{ segment::REPLIES }>>;
 }
 
 impl Tables {
@@ -410,7 +415,7 @@ macro_rules! paged {
     };
 }
 
-paged!(8 rows, 10 seen, 11 outboxes, 12 entries, 13 sent_ids);
+paged!(8 rows, 10 seen, 11 outboxes, 12 entries, 13 sent_ids, 26 archived_ids, 27 archived_replies);
 
 /// Takes the key and the value of a record.
 pub(crate) type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<()> + 'a;

@@ -1,4 +1,4 @@
-//! Bodies: the part of a record that no apply decides by, and that may therefore be on disk.
+//! Bodies: the part of a record that applies seldom need, and that may therefore be on disk.
 
 use std::fmt::Debug;
 use std::ops::Range;
@@ -15,10 +15,35 @@ pub(crate) struct Location {
     pub(crate) bodies_len: u32,
 }
 
+impl Location {
+    /// The location of a body that is stored apart. It has no head, and `bodies_len` is the body's own length.
+    pub(super) fn apart(offset: u64, len: usize) -> Self {
+        let bodies_len = u32::try_from(len).expect("a record is bounded far below 4 GiB");
+        Self { offset, head_len: 0, bodies_len }
+    }
+
+    pub(crate) fn is_apart(self) -> bool {
+        self.head_len == 0
+    }
+}
+
 /// A file of pages. What it holds never changes, so reading it keeps the machine deterministic.
 pub(crate) trait PageSource: Debug + Send + Sync + RefUnwindSafe {
     /// The bodies of a page as they were written. Blocks, and does not return if they are damaged.
     fn bodies(&self, at: Location) -> Vec<u8>;
+
+    /// Hints that these bodies will be read soon. Does not wait for the disk.
+    fn read_ahead(&self, _at: Location) {}
+}
+
+/// A file that pages are written to.
+pub(crate) trait PageSink {
+    type Error;
+    /// Whether this page is in it already.
+    fn has(&self, page: &Extent) -> bool;
+    fn append(&mut self, head: &[u8], bodies: &[u8]) -> Result<Extent, Self::Error>;
+    /// Appends one body without a page, and returns its offset.
+    fn append_apart(&mut self, body: &[u8]) -> Result<u64, Self::Error>;
 }
 
 /// A page in a file. It keeps the file open, also after another has taken its name.
@@ -45,6 +70,21 @@ pub(crate) enum Body {
 impl Body {
     pub(crate) fn is_on_disk(&self) -> bool {
         matches!(self, Self::OnDisk(..))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::Empty => 0,
+            Self::InMemory(bytes) => bytes.len(),
+            Self::OnDisk(_, range) => range.len(),
+        }
+    }
+
+    /// See [`PageSource::read_ahead`].
+    pub(crate) fn read_ahead(&self) {
+        if let Self::OnDisk(page, _) = self {
+            page.source.read_ahead(page.at);
+        }
     }
 
     /// Whether both stem from the same write, as far as that shows without reading them.
@@ -93,6 +133,11 @@ pub(crate) enum Fetch<T> {
 }
 
 impl<T: 'static> Fetch<T> {
+    /// Reads at once, unless that needs the disk.
+    pub(crate) fn new(needs_disk: bool, read: impl FnOnce() -> T + Send + 'static) -> Self {
+        if needs_disk { Self::FromDisk(Box::new(read)) } else { Self::Ready(read()) }
+    }
+
     /// Blocks if it needs the disk.
     pub(crate) fn wait(self) -> T {
         match self {
@@ -113,10 +158,9 @@ impl<T: 'static> Fetch<Vec<T>> {
     /// Joins each of these with its body.
     pub(crate) fn all<F: Send + 'static>(found: Vec<(F, Body)>, join: fn(F, &[u8]) -> T) -> Self {
         let needs_disk = found.iter().any(|(_, body)| body.is_on_disk());
-        let read = move || {
+        Self::new(needs_disk, move || {
             let mut reader = BodyReader::default();
             found.into_iter().map(|(facts, body)| join(facts, reader.read(&body))).collect()
-        };
-        if needs_disk { Self::FromDisk(Box::new(read)) } else { Self::Ready(read()) }
+        })
     }
 }

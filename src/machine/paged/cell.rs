@@ -2,13 +2,16 @@
 //!
 //! ```text
 //!   cell    shared · length of suffix · length of value · suffix · value
-//!   value   length of body · (if that is not 0) offset × 2, or slot × 2 + 1 · facts
+//!   value   length of body · (if that is not 0) offset × 2, or slot × 2 + 1, or (APART + position) × 2 · facts
 //! ```
 //!
 //! Numbers are LEB128. A key is the first `shared` bytes of the key before it, then its suffix. The two keys may have
 //! more in common than that, so a cell stays valid when another is put before it.
 
 use crate::machine::encoding::{SHORT_BYTES, ShortBytes};
+
+/// Above any offset among a page's bodies, since a page with several has only some kilobytes of them.
+const APART: u64 = 1 << 24;
 
 /// Where a record's body is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,13 +27,18 @@ pub(super) enum BodyRef {
         offset: usize,
         len: usize,
     },
+    /// By itself, at this position in the page's file.
+    Apart {
+        position: u64,
+        len: usize,
+    },
 }
 
 impl BodyRef {
     pub(super) fn len(self) -> usize {
         match self {
             Self::Empty => 0,
-            Self::Slot { len, .. } | Self::Disk { len, .. } => len,
+            Self::Slot { len, .. } | Self::Disk { len, .. } | Self::Apart { len, .. } => len,
         }
     }
 }
@@ -56,7 +64,7 @@ impl<'a> Cell<'a> {
                 at += 3;
                 [a as usize, b as usize, c as usize]
             }
-            _ => [(); 3].map(|()| read_number(cells, &mut at)),
+            _ => [(); 3].map(|()| read_number(cells, &mut at) as usize),
         };
         let (value, end) = (at + suffix_len, at + suffix_len + value_len);
         Some(Self { shared, suffix: &cells[at..value], value: &cells[value..end], end })
@@ -66,11 +74,12 @@ impl<'a> Cell<'a> {
     #[inline]
     pub(super) fn value(&self) -> (&'a [u8], BodyRef) {
         let mut at = 0;
-        let body = match read_number(self.value, &mut at) {
+        let body = match read_number(self.value, &mut at) as usize {
             0 => BodyRef::Empty,
             len => match read_number(self.value, &mut at) {
-                place if place % 2 == 0 => BodyRef::Disk { offset: place / 2, len },
-                place => BodyRef::Slot { slot: place / 2, len },
+                place if place % 2 == 1 => BodyRef::Slot { slot: place as usize / 2, len },
+                place if place / 2 < APART => BodyRef::Disk { offset: place as usize / 2, len },
+                place => BodyRef::Apart { position: place / 2 - APART, len },
             },
         };
         (&self.value[at..], body)
@@ -93,11 +102,12 @@ pub(super) fn skip_sharing_more(cells: &[u8], mut at: usize, than: usize) -> usi
 pub(super) fn encode(shared: usize, suffix: &[u8], facts: &[u8], body: BodyRef) -> ShortBytes {
     let place = match body {
         BodyRef::Empty => None,
-        BodyRef::Slot { slot, .. } => Some(slot * 2 + 1),
-        BodyRef::Disk { offset, .. } => Some(offset * 2),
+        BodyRef::Slot { slot, .. } => Some(slot as u64 * 2 + 1),
+        BodyRef::Disk { offset, .. } => Some(offset as u64 * 2),
+        BodyRef::Apart { position, .. } => Some((APART + position) * 2),
     };
-    let value_len = number_len(body.len()) + place.map_or(0, number_len) + facts.len();
-    let head = [shared, suffix.len(), value_len];
+    let value_len = number_len(body.len() as u64) + place.map_or(0, number_len) + facts.len();
+    let head = [shared, suffix.len(), value_len].map(|number| number as u64);
     // Sized once and then filled: appending to a small vector costs several calls each time.
     let len = head.map(number_len).iter().sum::<usize>() + suffix.len() + value_len;
     let mut cell = match len <= SHORT_BYTES {
@@ -108,7 +118,7 @@ pub(super) fn encode(shared: usize, suffix: &[u8], facts: &[u8], body: BodyRef) 
     head.into_iter().for_each(|number| write_number(bytes, &mut at, number));
     bytes[at..][..suffix.len()].copy_from_slice(suffix);
     at += suffix.len();
-    write_number(bytes, &mut at, body.len());
+    write_number(bytes, &mut at, body.len() as u64);
     if let Some(place) = place {
         write_number(bytes, &mut at, place);
     }
@@ -127,12 +137,12 @@ pub(super) fn common_len(one: &[u8], other: &[u8]) -> usize {
 }
 
 #[inline]
-fn read_number(bytes: &[u8], at: &mut usize) -> usize {
+fn read_number(bytes: &[u8], at: &mut usize) -> u64 {
     let (mut number, mut shift) = (0, 0);
     loop {
         let byte = bytes[*at];
         *at += 1;
-        number |= ((byte & 0x7f) as usize) << shift;
+        number |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
             return number;
         }
@@ -141,7 +151,7 @@ fn read_number(bytes: &[u8], at: &mut usize) -> usize {
 }
 
 #[inline]
-fn write_number(bytes: &mut [u8], at: &mut usize, mut number: usize) {
+fn write_number(bytes: &mut [u8], at: &mut usize, mut number: u64) {
     while number >= 0x80 {
         bytes[*at] = number as u8 | 0x80;
         *at += 1;
@@ -151,6 +161,6 @@ fn write_number(bytes: &mut [u8], at: &mut usize, mut number: usize) {
     *at += 1;
 }
 
-fn number_len(number: usize) -> usize {
+fn number_len(number: u64) -> usize {
     (number | 1).ilog2() as usize / 7 + 1
 }

@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::body::Extent;
+use super::body::{Extent, Location};
+use super::cell::{BodyRef, Cell};
 use super::slab::SLAB_BYTES;
 use crate::machine::encoding::decode_borrowed;
 
@@ -28,6 +29,19 @@ impl<'a> Head<'a> {
 /// The hash of the records of the page with this head.
 pub(crate) fn hash_of_head(head: &[u8]) -> Option<u64> {
     Head::read(head).map(|head| head.hash)
+}
+
+/// Where the page with this head has bodies apart.
+pub(crate) fn apart_in_head(head: &[u8]) -> impl Iterator<Item = Location> {
+    let cells =
+        Head::read(head).filter(|head| head.body_bytes > 0).map_or(&[][..], |head| head.cells);
+    let all = std::iter::successors(Cell::read(cells, 0), |cell| Cell::read(cells, cell.end));
+    // A page has all of its bodies apart, or none.
+    let bodies = all.map(|cell| cell.value().1).filter(|body| *body != BodyRef::Empty);
+    bodies.map_while(|body| match body {
+        BodyRef::Apart { position, len } => Some(Location::apart(position, len)),
+        _ => None,
+    })
 }
 
 /// The heads of some whole branches of one table, in order. A restart uses one of these again and again.

@@ -4,6 +4,9 @@
 //! *facts*, which applies decide by, and a *body*, which only readers need. Keys and facts stay in memory, sorted and
 //! packed into pages. A save point writes the pages that changed, and their bodies leave memory.
 //!
+//! A table with large bodies stores each of them *apart* from its page. Such a page holds as many records as any other,
+//! and rewriting it copies no body.
+//!
 //! Invariant: where a body is, and where pages begin, differs between nodes and decides nothing. Snapshots and hashes
 //! are of whole records.
 
@@ -26,9 +29,9 @@ use serde::de::DeserializeOwned;
 
 use super::encoding::{ShortBytes, decode, encode_short};
 use super::records::LoadError;
-pub(crate) use body::{Body, Extent, Fetch, Location, PageSource};
-pub(crate) use head::{Heads, hash_of_head};
-pub(crate) use tree::{PageSink, Tree};
+pub(crate) use body::{Body, BodyReader, Extent, Fetch, Location, PageSink, PageSource};
+pub(crate) use head::{Heads, apart_in_head, hash_of_head};
+pub(crate) use tree::Tree;
 
 /// A key with a form in bytes that sorts as the key does.
 pub(crate) trait PackedKey: Serialize + DeserializeOwned {
@@ -42,6 +45,10 @@ pub(crate) trait PackedKey: Serialize + DeserializeOwned {
 /// What stays in memory of a record's value. By default that is all of it.
 pub(crate) trait Facts: Serialize + DeserializeOwned {
     type Key: PackedKey;
+
+    /// Whether bodies are stored apart from their pages. If so, the encoded facts begin with the hash of the whole
+    /// record (8 bytes, little-endian), so that hashing a page reads no body.
+    const BODIES_APART: bool = false;
 
     /// Facts and body of a value as snapshots have it.
     fn split<'a>(_key: &Self::Key, value: &'a [u8]) -> Result<(Self, Cow<'a, [u8]>), LoadError> {
@@ -72,7 +79,7 @@ pub(crate) struct PagedTable<F> {
 
 impl<F: Facts> PagedTable<F> {
     pub(crate) fn new() -> Self {
-        let tree = Tree::new(|record, key, facts, body| {
+        let tree = Tree::new(F::BODIES_APART, |record, key, facts, body| {
             F::Key::encode_packed(key, &mut record.key);
             F::join(facts, body, &mut record.value);
         });
@@ -125,8 +132,18 @@ impl<F: Facts> PagedTable<F> {
         from: &F::Key,
         stem: ShortBytes,
     ) -> impl Iterator<Item = (F, Body)> + use<'_, F> {
+        self.suffixes_within(from, stem, |_| ()).map(|((), facts, body)| (facts, body))
+    }
+
+    /// The same, each with what `read` makes of the rest of its packed key.
+    pub(crate) fn suffixes_within<T>(
+        &self,
+        from: &F::Key,
+        stem: ShortBytes,
+        read: fn(&[u8]) -> T,
+    ) -> impl Iterator<Item = (T, F, Body)> + use<'_, F, T> {
         let found = self.tree.walk(&from.pack(), move |key, facts, body| {
-            key.starts_with(&stem).then(|| (unpack(facts), body()))
+            key.strip_prefix(&stem[..]).map(|suffix| (read(suffix), unpack(facts), body()))
         });
         found.map_while(|record| record)
     }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
-use super::body::{Body, BodyReader, Extent};
+use super::body::{Body, BodyReader, Extent, Location, PageSink};
 use super::bounds::LowerBound;
 use super::cell::{self, BodyRef, Cell, common_len};
 use super::head::Head;
@@ -23,12 +23,12 @@ pub(super) struct Page {
     pub(super) cells: Cells,
     /// Bodies that came after the last save point.
     slots: Vec<Option<Arc<[u8]>>>,
-    /// Where the other bodies are.
+    /// Where the other bodies are. For bodies that are apart, only its file matters.
     extent: Option<Extent>,
     /// Whether the extent is this very page, and not an earlier version.
     is_saved: bool,
     pub(super) len: u32,
-    body_bytes: usize,
+    pub(super) body_bytes: usize,
     /// The hash of its records, until they change.
     pub(super) hash: OnceLock<u64>,
 }
@@ -102,7 +102,18 @@ impl Page {
             BodyRef::Disk { offset, len } => {
                 Body::OnDisk(self.extent.clone().expect("a cell names it"), offset..offset + len)
             }
+            BodyRef::Apart { position, len } => Body::OnDisk(self.apart(position, len), 0..len),
         }
+    }
+
+    fn apart(&self, position: u64, len: usize) -> Extent {
+        let source = self.extent.as_ref().expect("a cell names it").source.clone();
+        Extent { source, at: Location::apart(position, len) }
+    }
+
+    /// Whether it refers to no file.
+    pub(super) fn is_in_no_file(&self) -> bool {
+        self.extent.is_none()
     }
 
     /// The bytes of a body. Blocks if it is on disk.
@@ -113,15 +124,16 @@ impl Page {
             BodyRef::Disk { offset, len } => {
                 &reader.bodies(self.extent.as_ref().expect("a cell names it"))[offset..][..len]
             }
+            BodyRef::Apart { position, len } => reader.bodies(&self.apart(position, len)),
         }
     }
 
     /// Whether a record of this size leaves a quarter of it free, for what comes between its keys later.
-    pub(super) fn has_room_for(&self, cell_bytes: usize, body_bytes: usize) -> bool {
+    pub(super) fn has_room_for(&self, cell_bytes: usize, body_bytes: usize, apart: bool) -> bool {
         self.len == 0
             || (self.len < RECORDS_MAX * 3 / 4
                 && self.cells.len() + cell_bytes <= CELL_BYTES_MAX * 3 / 4
-                && self.body_bytes + body_bytes <= BODY_BYTES_MAX * 3 / 4)
+                && (apart || self.body_bytes + body_bytes <= BODY_BYTES_MAX * 3 / 4))
     }
 
     /// Adds a record at its end. `last_key` is the one there now, unless it is empty.
@@ -219,8 +231,9 @@ impl Page {
         .map(|cell| cell.value().0)
     }
 
-    pub(super) fn is_too_large(&self) -> bool {
-        let is_heavy = self.cells.len() > CELL_BYTES_MAX || self.body_bytes > BODY_BYTES_MAX;
+    pub(super) fn is_too_large(&self, apart: bool) -> bool {
+        let is_heavy =
+            self.cells.len() > CELL_BYTES_MAX || (!apart && self.body_bytes > BODY_BYTES_MAX);
         self.len > RECORDS_MAX || (self.len > 1 && is_heavy)
     }
 
@@ -272,23 +285,32 @@ impl Page {
         self.cells.len() + self.body_bytes
     }
 
-    /// Hands its head and its bodies to `append`. Returns the same page with all bodies on disk.
-    pub(super) fn write<E>(
+    /// Appends its head and its bodies to `sink`. Returns the same page with all bodies on disk.
+    pub(super) fn write<S: PageSink>(
         &self,
         low: &[u8],
         hash: u64,
-        append: impl FnOnce(&[u8], &[u8]) -> Result<Extent, E>,
-    ) -> Result<Self, E> {
-        let mut bodies = Vec::with_capacity(self.body_bytes);
+        apart: bool,
+        sink: &mut S,
+    ) -> Result<Self, S::Error> {
+        let mut bodies = Vec::with_capacity(if apart { 0 } else { self.body_bytes });
         let (mut cursor, mut reader) = (self.cursor(&[]), BodyReader::default());
         let mut builder = Builder::like(self);
         while let Some((facts, body)) = cursor.advance() {
-            let place = match body.len() {
-                0 => BodyRef::Empty,
-                len => BodyRef::Disk { offset: bodies.len(), len },
+            let len = body.len();
+            let place = match body {
+                BodyRef::Empty => body,
+                BodyRef::Apart { position, .. } if sink.has(&self.apart(position, len)) => body,
+                _ if apart => {
+                    let position = sink.append_apart(self.read_body(body, &mut reader))?;
+                    BodyRef::Apart { position, len }
+                }
+                _ => {
+                    bodies.extend_from_slice(self.read_body(body, &mut reader));
+                    BodyRef::Disk { offset: bodies.len() - len, len }
+                }
             };
             builder.push_cell(&cursor.key, facts, place);
-            bodies.extend_from_slice(self.read_body(body, &mut reader));
         }
         let page = builder.finish();
         let cells = if self.cells.slab().is_some() && *page.cells == *self.cells {
@@ -297,7 +319,7 @@ impl Page {
             page.cells
         };
         let head = Head { hash, len: self.len, body_bytes: self.body_bytes, low, cells: &cells };
-        let extent = Some(append(&encode(&head), &bodies)?);
+        let extent = Some(sink.append(&encode(&head), &bodies)?);
         Ok(Self { cells, extent, is_saved: true, hash: hash.into(), ..page })
     }
 
@@ -369,8 +391,12 @@ impl Builder {
             Body::Empty => BodyRef::Empty,
             Body::InMemory(bytes) => self.page.hold(bytes),
             Body::OnDisk(extent, range) => {
-                self.page.extent = Some(extent);
-                BodyRef::Disk { offset: range.start, len: range.len() }
+                let (at, len) = (self.page.extent.insert(extent).at, range.len());
+                if at.is_apart() {
+                    BodyRef::Apart { position: at.offset, len }
+                } else {
+                    BodyRef::Disk { offset: range.start, len }
+                }
             }
         };
         self.push_cell(key, facts, place);

@@ -32,14 +32,22 @@ impl PageSink for Arc<FakeFile> {
 
     fn append(&mut self, head: &[u8], bodies: &[u8]) -> Result<Extent, Infallible> {
         let mut pages = self.pages.lock().unwrap();
-        let at = Location { offset: pages.len() as u64, head_len: 0, bodies_len: 0 };
+        let at = Location { offset: pages.len() as u64, head_len: 1, bodies_len: 0 };
         pages.push((head.to_vec(), bodies.to_vec()));
         Ok(Extent { source: self.clone(), at })
+    }
+
+    fn append_apart(&mut self, body: &[u8]) -> Result<u64, Infallible> {
+        self.append(&[], body).map(|extent| extent.at.offset)
     }
 }
 
 fn empty() -> Tree {
-    Tree::new(|record, key, facts, body| {
+    empty_with(false)
+}
+
+fn empty_with(apart: bool) -> Tree {
+    Tree::new(apart, |record, key, facts, body| {
         (record.key, record.value) = (key.to_vec(), [facts, body].concat());
     })
 }
@@ -52,7 +60,7 @@ fn evict(tree: &mut Tree, before: &Tree, saved: &Tree) {
 }
 
 fn reopened(saved: &Tree, file: &Arc<FakeFile>) -> Tree {
-    let (mut tree, mut heads) = (empty(), Heads::default());
+    let (mut tree, mut heads) = (empty_with(saved.apart), Heads::default());
     for (_, branch) in saved.directory() {
         for at in branch {
             let head = &file.pages.lock().unwrap()[at.offset as usize].0;
@@ -69,7 +77,8 @@ fn reopened(saved: &Tree, file: &Arc<FakeFile>) -> Tree {
 
 /// The same records, as they come in a snapshot.
 fn pushed(from: &Tree) -> Tree {
-    let (mut tree, mut last_key, mut reader) = (empty(), Vec::new(), BodyReader::default());
+    let (mut tree, mut last_key, mut reader) =
+        (empty_with(from.apart), Vec::new(), BodyReader::default());
     for (key, facts, body) in from.walk(&[], |key, facts, body| (key.to_vec(), facts, body())) {
         tree.push(&last_key, &key, facts, reader.read(&body));
         last_key = key;
@@ -109,8 +118,8 @@ fn step() -> impl Strategy<Value = (Vec<u8>, Step)> {
 
 proptest! {
     #[test]
-    fn r5_a_tree_is_an_ordered_map_wherever_its_bodies_are(steps in vec(step(), 0..300)) {
-        let (mut tree, mut file) = (empty(), Arc::<FakeFile>::default());
+    fn r5_a_tree_is_an_ordered_map_wherever_its_bodies_are(steps in vec(step(), 0..300), apart in any::<bool>()) {
+        let (mut tree, mut file) = (empty_with(apart), Arc::<FakeFile>::default());
         let mut map = BTreeMap::<Vec<u8>, (Vec<u8>, Vec<u8>)>::new();
         let mut saving: Option<(Tree, Tree, Arc<[u8]>)> = None;
         for (nth, (key, step)) in steps.into_iter().enumerate() {
@@ -151,7 +160,8 @@ proptest! {
             prop_assert_eq!(tree.len(), map.len() as u64);
         }
         let records = map.into_iter().map(|(key, (facts, body))| (key, [facts, body].concat()));
-        prop_assert_eq!(tree.hash(1), crate::machine::hash_of(records));
+        // With bodies apart, the hash is taken from the facts, which are arbitrary here.
+        prop_assert!(apart || tree.hash(1) == crate::machine::hash_of(records));
     }
 }
 

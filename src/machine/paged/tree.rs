@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::hint::black_box;
 use std::sync::Arc;
 
-use super::body::{Body, BodyReader, Extent, Location};
+use super::body::{Body, BodyReader, Location, PageSink};
 use super::bounds::{Bounds, LowerBound, PAGES_MAX};
 use super::head::{Head, Heads};
 use super::page::{Page, prefetch_counts};
@@ -69,27 +69,27 @@ struct Loose {
     bytes: usize,
 }
 
-/// A file that pages are written to.
-pub(crate) trait PageSink {
-    type Error;
-    /// Whether this page is in it already.
-    fn has(&self, page: &Extent) -> bool;
-    fn append(&mut self, head: &[u8], bodies: &[u8]) -> Result<Extent, Self::Error>;
-}
-
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
     branches: Arc<Vec<Branch>>,
     /// Those of each branch's first page.
     bounds: Arc<Bounds>,
     len: u64,
+    /// See [`super::Facts::BODIES_APART`].
+    pub(super) apart: bool,
     expand: Expand,
 }
 
 impl Tree {
-    pub(super) fn new(expand: Expand) -> Self {
+    pub(super) fn new(apart: bool, expand: Expand) -> Self {
         let first = Branch::new(Bounds::new(vec![LowerBound::new()]), vec![Arc::default()]);
-        Self { bounds: first.bounds.clone(), branches: Arc::new(vec![first]), len: 0, expand }
+        Self {
+            bounds: first.bounds.clone(),
+            branches: Arc::new(vec![first]),
+            len: 0,
+            apart,
+            expand,
+        }
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -166,7 +166,7 @@ impl Tree {
         let old = Page::make_mut(&mut branch.pages_mut()[page]).put(key, facts, body);
         self.len += u64::from(old.is_none());
         // Only the half with this record can still be too large.
-        while branch.pages[page].is_too_large() {
+        while branch.pages[page].is_too_large(self.apart) {
             let (low, upper) = Page::make_mut(&mut branch.pages_mut()[page]).split();
             let is_upper = *low <= *key;
             Arc::make_mut(&mut branch.bounds).insert(page + 1, low);
@@ -182,7 +182,7 @@ impl Tree {
         let at = self.branches.len() - 1;
         let branch = &mut Arc::make_mut(&mut self.branches)[at];
         let mut last = branch.pages.len() - 1;
-        if !branch.pages[last].has_room_for(key.len() + facts.len(), body.len()) {
+        if !branch.pages[last].has_room_for(key.len() + facts.len(), body.len(), self.apart) {
             last += 1;
             Arc::make_mut(&mut branch.bounds).insert(last, key.into());
             branch.pages_mut().push(Arc::default());
@@ -303,6 +303,10 @@ impl Tree {
 
     fn hash_of(&self, tag: u8, page: &Page) -> u64 {
         *page.hash.get_or_init(|| {
+            if self.apart {
+                let hashes = page.facts_from(&[]).filter_map(|facts| facts.first_chunk().copied());
+                return hashes.map(u64::from_le_bytes).fold(0, u64::wrapping_add);
+            }
             let mut sum = 0_u64;
             let Ok(()) = self.visit_page((tag, page), &mut Record::default(), |record| {
                 sum = sum.wrapping_add(record.hash());
@@ -328,6 +332,16 @@ impl Tree {
         self.pages().map(|(_, page)| page.bytes() as u64).sum()
     }
 
+    /// Bytes of its bodies, if they are stored apart.
+    pub(crate) fn apart_bytes(&self) -> u64 {
+        if self.apart { self.pages().map(|(_, page)| page.body_bytes as u64).sum() } else { 0 }
+    }
+
+    /// Whether it stores bodies apart, is empty and keeps no file open.
+    pub(crate) fn is_apart_and_unused(&self) -> bool {
+        self.apart && self.len == 0 && self.page_of(&[]).is_in_no_file()
+    }
+
     /// Writes the pages that `sink` lacks. Returns the same tree with all bodies there, and its cells in slabs.
     pub(crate) fn write<S: PageSink>(&self, tag: u8, sink: &mut S) -> Result<Self, S::Error> {
         let cells = || self.pages().map(|(_, page)| &page.cells);
@@ -337,9 +351,7 @@ impl Tree {
         for (at, branch) in self.branches.iter().enumerate() {
             for (nth, (low, page)) in branch.iter().enumerate() {
                 if !page.saved_at().is_some_and(|extent| sink.has(extent)) {
-                    let written = page.write(low, self.hash_of(tag, page), |head, bodies| {
-                        sink.append(head, bodies)
-                    })?;
+                    let written = page.write(low, self.hash_of(tag, page), self.apart, sink)?;
                     saved.set_page((at, nth), written);
                 }
                 let slab = saved.branches[at].pages[nth].cells.slab();

@@ -11,7 +11,8 @@ use openraft::error::Fatal;
 use super::shared::NodeState;
 use super::{bootstrap, compaction, low_disk};
 use crate::group::Unavailable;
-use crate::machine::Command;
+use crate::machine::archive::BACKLOG_STEP_MS;
+use crate::machine::{Command, Machine};
 use crate::raft::failover::leader_watch;
 use crate::raft::member::{Leader, Member};
 use crate::raft::membership::{bounds, change, versions};
@@ -23,6 +24,8 @@ use crate::types::NodeId;
 const EXPIRE_WITHIN: Duration = Duration::from_secs(5);
 /// How often a node that does not lead looks whether it has come to, while a session's end goes on.
 const ENDING_LOOK: Duration = Duration::from_millis(50);
+/// How often a node checks for replies that wait to be archived.
+const ARCHIVE_CHECK: Duration = Duration::from_secs(1);
 /// How long a quorum may be missing before it is said, and how often it is said again.
 const QUORUM_GRACE: Duration = Duration::from_secs(2);
 const QUORUM_AGAIN: Duration = Duration::from_secs(10);
@@ -35,6 +38,7 @@ pub(crate) fn spawn(inner: &Arc<NodeState>, member: &Arc<Member>) {
         Box::pin(expire_sessions(inner.clone(), member.clone())),
         Box::pin(follow_changes(inner.clone(), member.clone())),
         Box::pin(finish_endings(member.clone())),
+        Box::pin(finish_archiving(member.clone())),
         Box::pin(watch_quorum(member.clone())),
         Box::pin(catch_up(member.clone())),
         Box::pin(change::tend(member.clone())),
@@ -113,6 +117,20 @@ async fn finish_endings(member: Arc<Member>) {
         if matches!(tokio::time::timeout(ENDING_LOOK, ending.changed()).await, Ok(Err(_))) {
             return;
         }
+    }
+}
+
+/// While this node leads: proposes empty entries as long as replies wait to be archived, since entries drive that work.
+async fn finish_archiving(member: Arc<Member>) {
+    loop {
+        let mut pause = ARCHIVE_CHECK;
+        if member.leader() == Leader::Here && member.state.read(Machine::has_archive_backlog) {
+            let deadline = member.clock.now() + EXPIRE_WITHIN;
+            if member.proposals.execute(Command::Noop, None, deadline).await.is_ok() {
+                pause = Duration::from_millis(BACKLOG_STEP_MS);
+            }
+        }
+        tokio::time::sleep(pause).await;
     }
 }
 

@@ -13,7 +13,7 @@
 //! ```
 //!
 //! Invariants:
-//! - While applying, nothing is written to the disk, and only the change of a chat's key reads from it.
+//! - While applying, nothing is written to the disk. Only replies and the change of a chat's key read from it.
 //! - A save point, a snapshot and a mark are of the state between two entries.
 //! - A restart begins from the newer of save point and snapshot; openraft purges the log only up to a
 //!   snapshot, which is synced before it is announced, so the log reaches back far enough. Where it
@@ -430,7 +430,8 @@ impl StateStore {
     fn count(&self, replica: &mut Replica, bytes: usize) {
         let (before, bytes) = (replica.bytes_since_cut, bytes as u64 + 64);
         self.shared.snapshots.count(bytes);
-        replica.bytes_since_cut = before.saturating_add(bytes);
+        let loaded = replica.machine.take_loaded_bytes() as u64;
+        replica.bytes_since_cut = before.saturating_add(bytes + loaded);
         if before < self.shared.cut_bytes && replica.bytes_since_cut >= self.shared.cut_bytes {
             self.ask(Ask(None));
         }

@@ -5,7 +5,7 @@
 //! leaves at the end of the file is in no directory. [`super::rewrite`] gets rid of pages that were replaced.
 //!
 //! ```text
-//!   file        { envelope(head) · envelope(bodies) } …
+//!   file        { envelope(body apart) … · envelope(head) · envelope(bodies) } …
 //!   directory   0 · table · lower bound of a branch  →  where its pages are
 //!               (the empty key)                      →  the hash of those records
 //! ```
@@ -23,7 +23,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::batching::{BYTES_MAX, Waits};
 use super::failed::{Change, Failed};
 use crate::codec::{self, HEADER_BYTES, Kind};
-use crate::machine::paged::{Extent, Heads, Location, PageSink, PageSource, hash_of_head};
+use crate::machine::paged::{
+    Extent, Heads, Location, PageSink, PageSource, apart_in_head, hash_of_head,
+};
 use crate::machine::stored::{Loading, SavedPages};
 use crate::machine::{Frozen, hash_of};
 use crate::permissions;
@@ -113,14 +115,28 @@ impl Source {
     }
 
     fn read_bodies(&self, at: Location) -> Result<Vec<u8>, Failed> {
-        let (place, mut bytes) = ((at.offset + u64::from(at.head_len), at.bodies_len), Vec::new());
-        self.read(Kind::PageBodies, place, &mut bytes)?;
+        let mut bytes = Vec::new();
+        self.read(Kind::PageBodies, bodies_envelope(at), &mut bytes)?;
         bytes.drain(..HEADER_BYTES);
         Ok(bytes)
     }
 }
 
+/// The offset and length of the envelope with the bodies at this location.
+fn bodies_envelope(at: Location) -> (u64, u32) {
+    let header = if at.is_apart() { HEADER_BYTES as u32 } else { 0 };
+    (at.offset + u64::from(at.head_len), at.bodies_len + header)
+}
+
 impl PageSource for Source {
+    #[cfg(target_os = "linux")]
+    fn read_ahead(&self, at: Location) {
+        let (offset, len) = bodies_envelope(at);
+        let len = std::num::NonZeroU64::new(len.into());
+        // Only a hint: the read that follows reports any error.
+        let _ = rustix::fs::fadvise(&self.file, offset, len, rustix::fs::Advice::WillNeed);
+    }
+
     fn bodies(&self, at: Location) -> Vec<u8> {
         self.read_bodies(at).unwrap_or_else(|why| {
             // An opening reads no bodies. Without the file it finds the save point damaged, and sets it aside.
@@ -184,7 +200,9 @@ impl PageFile {
             }
             self.live_bytes += pages.iter().map(size).sum::<u64>();
             for at in pages {
-                heads.push(self.source.read_head(at, &mut buffer)?, self.extent(at));
+                let head = self.source.read_head(at, &mut buffer)?;
+                self.live_bytes += apart_in_head(head).map(|at| size(&at)).sum::<u64>();
+                heads.push(head, self.extent(at));
             }
             heads.end_branch();
             if heads.fill_a_slab() || branches.peek().is_none_or(|(next, _)| *next != table) {
@@ -200,7 +218,10 @@ impl PageFile {
         let pages = directory.branches()?.into_iter().flat_map(|(_, pages)| pages);
         pages.take_while(|_| !stop.load(Ordering::Relaxed)).try_fold(0_u64, |sum, at| {
             self.source.read_bodies(at)?;
-            let hash = hash_of_head(self.source.read_head(at, &mut Vec::new())?);
+            let mut buffer = Vec::new();
+            let head = self.source.read_head(at, &mut buffer)?;
+            apart_in_head(head).try_for_each(|at| self.source.read_bodies(at).map(drop))?;
+            let hash = hash_of_head(head);
             Ok(sum.wrapping_add(hash.ok_or_else(|| Failed::broken("a page has no header"))?))
         })
     }
@@ -220,6 +241,7 @@ impl PageFile {
         let saved = state.write_pages(&mut writer)?;
         writer.flush(0)?;
         self.live_bytes = saved.directory().flat_map(|(.., pages)| pages).map(|at| size(&at)).sum();
+        self.live_bytes += saved.apart_bytes();
         let directory = Directory::of(&saved);
         Ok((saved, directory))
     }
@@ -241,6 +263,24 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
+    /// Where the next envelope begins.
+    fn offset(&self) -> u64 {
+        self.file.bytes + self.buffer.len() as u64
+    }
+
+    /// Appends an envelope and returns its length.
+    fn push(&mut self, kind: Kind, bytes: &[u8]) -> Result<u32, Failed> {
+        let begin = self.buffer.len();
+        codec::begin_onto(kind, &mut self.buffer);
+        self.buffer.extend_from_slice(bytes);
+        codec::stamp(&mut self.buffer[begin..]);
+        let len = self.buffer.len() - begin;
+        if self.buffer.len() >= BYTES_MAX {
+            self.flush(SYNC_BYTES)?;
+        }
+        Ok(u32::try_from(len).expect("a record is bounded far below 4 GiB"))
+    }
+
     /// Leaves at most so many bytes unsynced.
     fn flush(&mut self, unsynced_max: u64) -> Result<(), Failed> {
         self.waits.for_batch()?;
@@ -265,19 +305,15 @@ impl PageSink for Writer<'_> {
     }
 
     fn append(&mut self, head: &[u8], bodies: &[u8]) -> Result<Extent, Failed> {
-        let offset = self.file.bytes + self.buffer.len() as u64;
-        let [head_len, bodies_len] =
-            [(Kind::PageHead, head), (Kind::PageBodies, bodies)].map(|(kind, bytes)| {
-                let begin = self.buffer.len();
-                codec::begin_onto(kind, &mut self.buffer);
-                self.buffer.extend_from_slice(bytes);
-                codec::stamp(&mut self.buffer[begin..]);
-                u32::try_from(self.buffer.len() - begin)
-                    .expect("a record is bounded far below 4 GiB")
-            });
-        if self.buffer.len() >= BYTES_MAX {
-            self.flush(SYNC_BYTES)?;
-        }
+        let offset = self.offset();
+        let head_len = self.push(Kind::PageHead, head)?;
+        let bodies_len = self.push(Kind::PageBodies, bodies)?;
         Ok(self.file.extent(Location { offset, head_len, bodies_len }))
+    }
+
+    fn append_apart(&mut self, body: &[u8]) -> Result<u64, Failed> {
+        let offset = self.offset();
+        self.push(Kind::PageBodies, body)?;
+        Ok(offset)
     }
 }
