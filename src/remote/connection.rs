@@ -291,15 +291,16 @@ impl Inbox<'_> {
     }
 
     fn answer(&self, id: u64, answer: ServerMessage) {
-        let request = {
+        let (request, answer) = {
             let mut requests = self.state.requests.lock();
+            let answer = requests.qualify(id, answer);
             let request = requests.answered(id);
             if requests.can_write()
                 && let Some(writer) = &requests.writer
             {
                 writer.ready.notify_one();
             }
-            request
+            (request, answer)
         };
         let Some(PendingRequest { takes, answer: caller, .. }) = request else { return };
         if let ServerMessage::Executed(Ok(Reply::Ticket { ticket, .. })) = &answer

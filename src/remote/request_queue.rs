@@ -79,7 +79,24 @@ pub(super) struct PendingRequest {
 #[derive(Debug)]
 struct OpenRequest {
     request: PendingRequest,
+    /// Whether it was written to the present connection.
     is_sent: bool,
+    /// Whether it was written to an earlier one, whose node may have executed it.
+    was_sent_before: bool,
+}
+
+impl OpenRequest {
+    /// Turns "not executed" into "outcome unknown" if an earlier node may have executed the request.
+    fn qualify(&self, answer: ServerMessage) -> ServerMessage {
+        match answer {
+            ServerMessage::Executed(Err(ExecuteError::NotExecuted(why)))
+                if self.was_sent_before =>
+            {
+                ServerMessage::Executed(Err(ExecuteError::OutcomeUnknown(why)))
+            }
+            answer => answer,
+        }
+    }
 }
 
 impl PendingRequest {
@@ -119,7 +136,8 @@ impl RequestQueue {
             }
         }
         self.last_id += 1;
-        self.open.insert(self.last_id, OpenRequest { request, is_sent: false });
+        self.open
+            .insert(self.last_id, OpenRequest { request, is_sent: false, was_sent_before: false });
         let queue = if is_urgent { &mut self.urgent } else { &mut self.unsent };
         queue.push_back(self.last_id);
         Some(self.last_id)
@@ -139,7 +157,9 @@ impl RequestQueue {
 
     /// The caller is gone. Returns whether a node may have the request.
     pub(super) fn forget(&mut self, id: u64) -> bool {
-        let Some(OpenRequest { request, is_sent }) = self.open.remove(&id) else { return false };
+        let Some(OpenRequest { request, is_sent, was_sent_before }) = self.open.remove(&id) else {
+            return false;
+        };
         if is_sent {
             self.no_longer_under_way(&request);
         } else {
@@ -148,7 +168,7 @@ impl RequestQueue {
                 queue.remove(at);
             }
         }
-        is_sent
+        is_sent || was_sent_before
     }
 
     fn no_longer_under_way(&mut self, request: &PendingRequest) {
@@ -169,7 +189,9 @@ impl RequestQueue {
         }
         while bytes.len() < WRITE_BYTES {
             let Some(id) = self.next() else { break };
-            let Some(OpenRequest { request, is_sent }) = self.open.get_mut(&id) else { continue };
+            let Some(OpenRequest { request, is_sent, .. }) = self.open.get_mut(&id) else {
+                continue;
+            };
             let left = request.deadline - now;
             if left.is_zero() {
                 self.answer_late(id);
@@ -192,13 +214,21 @@ impl RequestQueue {
         })
     }
 
-    /// Its deadline passed before it was sent.
+    /// Its deadline passed before it was sent on this connection.
     fn answer_late(&mut self, id: u64) {
-        if let Some(OpenRequest { request, .. }) = self.open.remove(&id) {
+        if let Some(open) = self.open.remove(&id) {
             let late = Unavailable::Timeout { waited: Duration::ZERO };
-            let late = ServerMessage::Executed(Err(ExecuteError::NotExecuted(late)));
+            let late = open.qualify(ServerMessage::Executed(Err(ExecuteError::NotExecuted(late))));
             // The caller may be gone.
-            let _ = request.answer.send(late);
+            let _ = open.request.answer.send(late);
+        }
+    }
+
+    /// Returns the answer to a request as its caller has to understand it.
+    pub(super) fn qualify(&self, id: u64, answer: ServerMessage) -> ServerMessage {
+        match self.open.get(&id) {
+            Some(open) => open.qualify(answer),
+            None => answer,
         }
     }
 
@@ -243,7 +273,7 @@ impl RequestQueue {
                 // Of a renewal the outcome is unknown, so all of these were sent before what is in that queue.
                 OnDisconnect::Retry => {
                     if let Some(open) = self.open.get_mut(&id) {
-                        open.is_sent = false;
+                        (open.is_sent, open.was_sent_before) = (false, true);
                         self.unsent.push_front(id);
                     }
                 }
@@ -337,6 +367,23 @@ mod tests {
         assert!(!requests.forget(third), "it was not sent");
         assert!(requests.forget(second) && !requests.forget(second));
         assert!(!requests.is_in_doubt());
+    }
+
+    #[test]
+    fn l8_a_request_that_an_earlier_node_received_never_ends_as_not_executed() {
+        let mut requests = RequestQueue::default();
+        let (_, mut late) = add(&mut requests, OnDisconnect::Retry, at(100));
+        let (abandoned, _waits) = add(&mut requests, OnDisconnect::Retry, at(200));
+        let (rejected, _also_waits) = add(&mut requests, OnDisconnect::Retry, at(200));
+        assert_eq!(ids(&requests.write(at(0))).len(), 3);
+        requests.disconnected("it is gone");
+        assert!(requests.forget(abandoned), "the first node may have executed it");
+        assert_eq!(ids(&requests.write(at(100))), [rejected]);
+        let why = Unavailable::Timeout { waited: Duration::ZERO };
+        let unknown = ServerMessage::Executed(Err(ExecuteError::OutcomeUnknown(why.clone())));
+        assert_eq!(late.try_recv().unwrap(), unknown);
+        let answer = ServerMessage::Executed(Err(ExecuteError::NotExecuted(why)));
+        assert_eq!(requests.qualify(rejected, answer), unknown);
     }
 
     #[test]
