@@ -6,6 +6,9 @@
 //! a little log), another one is built; and what lies further back than a quarter of the bound is purged,
 //! the rest being kept for followers that are slightly behind.
 //!
+//! Members that catch up may [retain](crate::raft::storage::retention) more log, up to the *limit*: twice the bound
+//! plus twice the snapshot. That is enough for a member whose link is 2.5 times as fast as the writes.
+//!
 //! Invariants:
 //! * Nothing is purged that is in no snapshot: neither here nor, whatever it is asked for, in openraft.
 //! * A node that is short of room builds nothing, also where that would let the log be purged: all the
@@ -18,6 +21,8 @@ use std::time::Duration;
 
 use crate::clock::BootInstant;
 use crate::raft::member::Member;
+use crate::raft::node::options::NodeLimits;
+use crate::raft::types::Role;
 
 /// Between two looks at the log.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -30,6 +35,11 @@ const SNAPSHOT_PART: u64 = 4;
 /// How finely it is known where in the log how many bytes end, as a part of the bound.
 const STEP_PART: u64 = 64;
 
+/// The limit of the log, as a multiple of the bound plus the snapshot.
+const LIMIT_TIMES: u64 = 2;
+/// No log is held for a member that has not responded for this long.
+const HOLD_SILENCE_MAX: Duration = Duration::from_secs(10);
+
 /// The log as it is found.
 #[derive(Clone, Copy, Debug, Default)]
 struct Found {
@@ -41,6 +51,10 @@ struct Found {
     purged: u64,
     /// Up to where the newest snapshot goes, and how large that is.
     snapshot: Option<(u64, u64)>,
+    /// Whether a member that catches up holds the log after that snapshot.
+    is_held: bool,
+    /// Whether Raft has asked for a snapshot that a hold deferred.
+    was_deferred: bool,
 }
 
 /// What is to be done.
@@ -48,12 +62,16 @@ struct Found {
 struct Todo {
     purge: Option<u64>,
     build: bool,
+    /// The limit, if the log is beyond it. Holds then end, and so do streams that need what is to be purged.
+    exceeded: Option<u64>,
 }
 
 /// What is known of the log's bytes.
 #[derive(Debug)]
 struct Plan {
     bound: u64,
+    /// If not, entries decide when to build and purge, and the bound only determines the limit.
+    by_bytes: bool,
     /// (entry, bytes of all up to it), ascending in both.
     steps: VecDeque<(u64, u64)>,
     asked: Option<BootInstant>,
@@ -63,7 +81,9 @@ struct Plan {
 impl Plan {
     /// The log counts from its first entry that is there, so what was purged before has no bytes.
     fn new(bound: u64, purged: u64) -> Self {
-        Self { bound, steps: VecDeque::from([(purged, 0)]), asked: None, built: None }
+        let by_bytes = bound > 0;
+        let bound = if by_bytes { bound } else { NodeLimits::default().snapshot_every_bytes };
+        Self { bound, by_bytes, steps: VecDeque::from([(purged, 0)]), asked: None, built: None }
     }
 
     /// Bytes up to an entry: between two that are known, as if all had the same size.
@@ -86,6 +106,11 @@ impl Plan {
         let part = u128::from(x - before.0) * u128::from(after.1 - before.1);
         // Below the second value of `after`, which is one.
         before.1 + (part / u128::from(after.0 - before.0)) as u64
+    }
+
+    /// Whether a member that has the log up to this entry needs more than is kept anyway.
+    fn is_behind(&self, index: u64, appended: u64) -> bool {
+        appended.saturating_sub(self.up_to(index)) > self.bound / KEPT_PART
     }
 
     fn look(&mut self, found: Found, now: BootInstant) -> Todo {
@@ -111,33 +136,83 @@ impl Plan {
             let bytes = self.up_to(*upto).saturating_sub(self.up_to(found.purged));
             *upto > found.purged && bytes >= self.bound / STEP_PART
         };
-        let purge = purge.filter(enough);
+        let limit = self.bound.saturating_add(size).saturating_mul(LIMIT_TIMES);
+        let retained = found.appended.saturating_sub(self.up_to(found.purged));
+        let exceeded = (retained > limit).then_some(limit);
+        let purge = purge.filter(enough).filter(|_| self.by_bytes || exceeded.is_some());
         let since = found.appended.saturating_sub(self.up_to(folded));
         let waits = self.asked.is_some_and(|asked| now - asked < AGAIN);
-        let grown = since >= self.bound.max(size / SNAPSHOT_PART) && found.last > folded;
+        let grown = self.by_bytes && since >= self.bound.max(size / SNAPSHOT_PART);
+        let is_held = found.is_held && exceeded.is_none();
+        let is_due = (grown || found.was_deferred) && found.last > folded && !is_held;
         // A snapshot was lost or damaged, and the records on disk had more: nobody who needs what is purged could join.
-        let build = (grown || found.purged > folded) && !waits;
+        let build = (is_due || found.purged > folded) && !waits;
         if build {
             self.asked = Some(now);
         }
-        Todo { purge, build }
+        Todo { purge, build, exceeded }
+    }
+}
+
+/// Ends the holds that are no longer of use, and returns whether a responsive member still has one.
+fn review_holds(member: &Member, plan: &Plan, found: &Found, entries_kept: u64) -> bool {
+    let matched = member.data().replication.unwrap_or_default();
+    let (leads, mut is_held) = (member.role() == Role::Leader, false);
+    member.state.snapshots().retention.retain(|id, hold| {
+        let matched = matched.get(&id).copied().flatten().map_or(0, |matched| matched.index);
+        let at = matched.max(hold.snapshot);
+        let responds = member.peers.heard_within(id, HOLD_SILENCE_MAX);
+        let is_behind =
+            plan.is_behind(at, found.appended) || found.last.saturating_sub(at) > entries_kept;
+        // A new member may not have responded yet, so a transfer keeps its hold even then.
+        let stays = leads && at >= found.purged && (!hold.is_installed || (responds && is_behind));
+        is_held |= stays && responds;
+        stays
+    });
+    is_held
+}
+
+/// Lets the log be purged up to `purge`, whoever still needs it.
+fn give_up_on_slow_members(member: &Member, purge: Option<u64>, limit: u64) {
+    let retention = &member.state.snapshots().retention;
+    retention.retain(|_, _| false);
+    let Some(purge) = purge else { return };
+    retention.stop_sending_up_to(purge);
+    for (id, matched) in member.data().replication.unwrap_or_default() {
+        if matched.is_none_or(|matched| matched.index < purge)
+            && member.peers.heard_within(id, HOLD_SILENCE_MAX)
+            && let Some(peer) = member.peer(id)
+        {
+            tracing::warn!(
+                "{peer} cannot keep up with the writes and the log has reached its limit of {} MiB, \
+                 so that node will be sent a new snapshot; check its network link and its disk",
+                limit >> 20
+            );
+        }
     }
 }
 
 /// Keeps the log below its bound for as long as the node runs.
-pub(crate) async fn watch(member: Arc<Member>, bound: u64) {
+pub(crate) async fn watch(member: Arc<Member>, limits: NodeLimits) {
     let purged = || member.log.last_purged().map_or(0, |purged| purged.index);
     // Without a bound, it still replaces a snapshot that is lost.
-    let mut plan = Plan::new(if bound == 0 { u64::MAX } else { bound }, purged());
+    let mut plan = Plan::new(limits.snapshot_every_bytes, purged());
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let (last, appended) = member.log.appended();
-        let found = Found { last, appended, purged: purged(), snapshot: member.state.snapshot() };
+        let snapshot = member.state.snapshot();
+        let was_deferred = member.state.snapshots().retention.was_deferred();
+        let mut found =
+            Found { last, appended, purged: purged(), snapshot, was_deferred, is_held: false };
+        found.is_held = review_holds(&member, &plan, &found, limits.entries_kept);
         let todo = plan.look(found, member.clock.now());
         if let Some(upto) = todo.purge
             && member.raft.trigger().purge_log(upto).await.is_err()
         {
             return; // Raft has ended.
+        }
+        if let Some(limit) = todo.exceeded {
+            give_up_on_slow_members(&member, todo.purge, limit);
         }
         if todo.build && !member.disk.is_short() {
             tracing::debug!(
@@ -160,7 +235,7 @@ mod tests {
 
     fn found(last: u64, purged: u64, snapshot: Option<(u64, u64)>) -> Found {
         // A thousand bytes an entry.
-        Found { last, appended: last * 1_000, purged, snapshot }
+        Found { last, appended: last * 1_000, purged, snapshot, ..Found::default() }
     }
 
     fn after(seconds: u64) -> BootInstant {
@@ -173,12 +248,12 @@ mod tests {
         for last in (2..64).step_by(2) {
             assert_eq!(plan.look(found(last, 0, None), after(0)), Todo::default());
         }
-        let build = Todo { build: true, purge: None };
+        let build = Todo { build: true, purge: None, exceeded: None };
         assert_eq!(plan.look(found(64, 0, None), after(1)), build);
         assert_eq!(plan.look(found(66, 0, None), after(2)), Todo::default(), "it is under way");
         assert_eq!(plan.look(found(66, 0, None), after(200)), build, "it came to nothing");
         // Built up to 64: what lies more than a quarter of the bound before the end goes.
-        let purge = Todo { build: false, purge: Some(50) };
+        let purge = Todo { build: false, purge: Some(50), exceeded: None };
         assert_eq!(plan.look(found(66, 0, Some((64, 500))), after(201)), purge);
         assert_eq!(plan.look(found(66, 50, Some((64, 500))), after(202)), Todo::default());
         // Never beyond the snapshot.
@@ -190,9 +265,33 @@ mod tests {
     }
 
     #[test]
+    fn t2_a_hold_defers_the_snapshot_until_the_log_passes_its_limit() {
+        let (mut plan, snapshot) = (Plan::new(BOUND, 10), Some((10, 36_000)));
+        let held = |last: u64| Found {
+            appended: (last - 10) * 1_000,
+            is_held: true,
+            was_deferred: true,
+            ..found(last, 10, snapshot)
+        };
+        for last in (12..=210).step_by(2) {
+            assert_eq!(plan.look(held(last), after(0)), Todo::default(), "{last}");
+        }
+        let over = Todo { build: true, purge: None, exceeded: Some(200_000) };
+        assert_eq!(plan.look(held(212), after(1)), over);
+    }
+
+    #[test]
+    fn t1_a_deferred_snapshot_is_built_when_the_hold_ends() {
+        let mut plan = Plan::new(0, 0);
+        let deferred = Found { was_deferred: true, ..found(20, 0, Some((10, 500))) };
+        assert!(!plan.look(Found { is_held: true, ..deferred }, after(0)).build);
+        assert!(plan.look(deferred, after(1)).build);
+    }
+
+    #[test]
     fn k4_a_log_that_begins_beyond_the_snapshot_has_another_built_at_once() {
         let mut plan = Plan::new(BOUND, 100);
-        let build = Todo { build: true, purge: None };
+        let build = Todo { build: true, purge: None, exceeded: None };
         assert_eq!(plan.look(found(101, 100, Some((60, 500))), after(0)), build);
         assert_eq!(plan.look(found(101, 100, Some((60, 500))), after(1)), Todo::default());
         let built = plan.look(found(102, 100, Some((101, 500))), after(2));
@@ -219,10 +318,11 @@ mod tests {
             appended: entries * 1_000,
             purged: 100_000,
             snapshot: Some((100_000, 500)),
+            ..Found::default()
         };
         assert_eq!(plan.look(at(40), after(0)), Todo::default());
         assert_eq!(plan.look(at(62), after(1)), Todo::default());
-        assert_eq!(plan.look(at(64), after(2)), Todo { build: true, purge: None });
+        assert_eq!(plan.look(at(64), after(2)), Todo { build: true, purge: None, exceeded: None });
         // A log that already is beyond the bound when it is opened is folded at once.
         let mut plan = Plan::new(BOUND, 100_000);
         assert!(plan.look(at(64), after(0)).build);

@@ -11,12 +11,14 @@
 use std::fs::File;
 use std::io::{BufReader, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{fs, io};
 
 use parking_lot::Mutex;
 
 use super::files::OpenError;
+use super::retention::Retention;
 use super::state::batching::Waits;
 use super::state::spill::Spill;
 use super::{files, large_file};
@@ -50,6 +52,7 @@ pub(crate) struct Snapshots {
     is_demanded: AtomicBool,
     /// The newest was found damaged. It stays the newest until it is replaced, since Raft ends if it finds none.
     is_damaged: AtomicBool,
+    pub(crate) retention: Arc<Retention>,
 }
 
 impl Snapshots {
@@ -97,8 +100,16 @@ impl Snapshots {
                 }
             }
         }
-        let (half, log_bytes, is_demanded, is_damaged) = Default::default();
-        Ok(Self { dir, current: Mutex::new(current), half, log_bytes, is_demanded, is_damaged })
+        let (half, log_bytes, is_demanded, is_damaged, retention) = Default::default();
+        Ok(Self {
+            dir,
+            current: Mutex::new(current),
+            half,
+            log_bytes,
+            is_demanded,
+            is_damaged,
+            retention,
+        })
     }
 
     /// Reads the newest to its end, or until `stop`. Blocking.
@@ -148,9 +159,10 @@ impl Snapshots {
     /// Whether one is to be built now that Raft has counted enough entries. If so, the count of bytes begins anew.
     pub(crate) fn take_turn(&self) -> bool {
         let last = self.current().map_or(0, |current| current.snapshot.bytes);
+        let is_worth_it =
+            last <= LARGE_BYTES || self.log_bytes.load(Ordering::Relaxed) >= last / LOG_PART;
         let is_due = self.is_demanded.swap(false, Ordering::Relaxed)
-            || last <= LARGE_BYTES
-            || self.log_bytes.load(Ordering::Relaxed) >= last / LOG_PART;
+            || (is_worth_it && !self.retention.defers_build());
         if is_due {
             self.log_bytes.store(0, Ordering::Relaxed);
         }

@@ -12,4 +12,5 @@ pub(crate) mod revocation;
 pub(crate) mod routes;
 pub(crate) mod rpc;
 pub(crate) mod secret;
+pub(crate) mod send_snapshot;
 pub(crate) mod wire;

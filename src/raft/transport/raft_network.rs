@@ -16,7 +16,7 @@ use std::time::Duration;
 use axum::http::{HeaderValue, StatusCode};
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use futures_util::{FutureExt, Stream, StreamExt};
+use futures_util::{FutureExt, Stream};
 use openraft::errors::{
     NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
 };
@@ -32,17 +32,19 @@ use tokio::io::AsyncReadExt;
 use super::append_stream::{AppendStream, Sent};
 use super::frames::{Frame, FrameKind, Notes};
 use super::peers::{CallError, Peers, TrafficClass};
-use super::wire::SnapshotStart;
-use super::{replication, wire};
-use crate::codec::Kind;
+use super::replication;
 use crate::raft::node::options::Timing;
-use crate::raft::storage::snapshot::{Check, Snapshots};
+use crate::raft::storage::log::view::size as entry_size;
+use crate::raft::storage::snapshot::Snapshots;
 use crate::raft::types::{Peer, SnapshotFile, TypeConfig, Vote};
 use crate::types::NodeId;
 
 /// A header of appends: the follower may answer with a matching log id beyond the entries it was sent.
 /// openraft accepts that, except where it is built with debug assertions.
 pub(crate) const HELD: &str = "botmesh-held";
+
+/// The slowest link that appends allow for, about 250 kB/s.
+const SLOWEST_BYTES_PER_MS: u64 = 256;
 
 /// Makes links.
 #[derive(Clone, Debug)]
@@ -96,11 +98,11 @@ fn asks_for_held(entries: &Append) -> bool {
 /// A way to one peer.
 #[derive(Debug)]
 pub(crate) struct Link {
-    peers: Arc<Peers>,
-    snapshots: Arc<Snapshots>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) snapshots: Arc<Snapshots>,
     timing: Timing,
     lane: TrafficClass,
-    target: NodeId,
+    pub(super) target: NodeId,
     /// Where the membership saw it when the link was made; openraft keeps a link across changes
     /// that only move its node, so the address is looked up at each call.
     given: String,
@@ -110,7 +112,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    fn address(&self) -> String {
+    pub(super) fn address(&self) -> String {
         self.peers.address(self.target).unwrap_or_else(|| self.given.clone())
     }
 
@@ -130,12 +132,30 @@ impl Link {
         self.peers.askers.has_asked_lately(self.target)
     }
 
+    /// How long an append may take. A full one has a megabyte, which a slow link has to be able to deliver.
+    fn timeout_for(&self, request: &Append) -> Duration {
+        let bytes: usize = request.entries.iter().map(entry_size).sum();
+        self.timing.append + Duration::from_millis(bytes as u64 / SLOWEST_BYTES_PER_MS)
+    }
+
+    /// Whether these entries are still sent. If not, the log is over its limit and they are about to be purged.
+    pub(super) fn may_send(&self, request: &Append) -> bool {
+        let first = request.entries.first();
+        first.is_none_or(|entry| self.snapshots.retention.may_send(entry.log_id.index))
+    }
+
+    /// The error that ends a stream, so that openraft purges the log and sends a snapshot.
+    pub(super) fn too_far_behind(&self) -> RPCError<TypeConfig> {
+        let why = format!("node {} is too far behind and needs a snapshot", self.target);
+        RPCError::Network(NetworkError::from_string(why))
+    }
+
     /// Sends log entries on the connection that is kept for them, where there is one.
     pub(super) async fn send(&mut self, entries: &Append) -> Option<Sent> {
         if self.lane != TrafficClass::Append {
             return None;
         }
-        let (address, within) = (self.address(), self.timing.append);
+        let (address, within) = (self.address(), self.timeout_for(entries));
         let (to, held) = ((self.target, &*address), asks_for_held(entries));
         self.appends.send(&self.peers, to, entries, held, within).await
     }
@@ -165,7 +185,8 @@ impl Link {
         within: Option<Duration>,
     ) -> Result<Appended, CallError> {
         let held = asks_for_held(entries).then(|| (HELD, HeaderValue::from_static("1")));
-        let (address, within) = (self.address(), within.unwrap_or(self.timing.append));
+        let (address, within) =
+            (self.address(), within.unwrap_or_else(|| self.timeout_for(entries)));
         let to = (self.target, &*address);
         self.peers.call_with(self.lane, to, "/raft/append", entries, within, held).await
     }
@@ -271,11 +292,6 @@ impl RaftNetworkV2<TypeConfig> for Link {
     }
 }
 
-/// How long a snapshot of this size may take: 2 MiB/s is a slow link.
-pub(crate) fn snapshot_deadline(bytes: u64) -> Duration {
-    Duration::from_secs(30 + (bytes >> 21))
-}
-
 /// A file in pieces of 256 KiB.
 pub(crate) fn chunks(
     file: tokio::fs::File,
@@ -285,61 +301,4 @@ pub(crate) fn chunks(
         let read = file.read_buf(&mut piece).await?;
         Ok((read > 0).then(|| (piece.freeze(), file)))
     })
-}
-
-/// The head and behind it the file. A damaged one is cut off, so that the follower, whose Raft it would end, refuses it.
-async fn body(
-    mut head: Vec<u8>,
-    file: &SnapshotFile,
-    snapshots: &Arc<Snapshots>,
-) -> std::io::Result<reqwest::Body> {
-    #[cfg(feature = "test-util")]
-    if crate::env::seeded::is_on() {
-        head.extend(std::fs::read(&file.path)?);
-        return Ok(head.into());
-    }
-    if snapshots.whole().is_none() {
-        return Err(std::io::Error::other("the snapshot is corrupt and is being rebuilt"));
-    }
-    let source = tokio::fs::File::open(&file.path).await;
-    let source = source.inspect_err(|error| snapshots.report(file, error))?;
-    let (mut check, file, snapshots) = (Check::of(file), file.clone(), snapshots.clone());
-    let end = futures_util::stream::iter([Ok(bytes::Bytes::new())]);
-    let pieces = chunks(source).chain(end).map(move |piece| {
-        let checked = piece.and_then(|piece| check.take(&piece).map(|()| piece));
-        checked.inspect_err(|error| snapshots.report(&file, error))
-    });
-    let head = futures_util::stream::iter([Ok(bytes::Bytes::from(std::mem::take(&mut head)))]);
-    Ok(reqwest::Body::wrap_stream(head.chain(pieces)))
-}
-
-impl Link {
-    /// Sends the head and then the file, as one request.
-    async fn send_snapshot(
-        &self,
-        vote: Vote,
-        meta: crate::raft::types::SnapshotMeta,
-        file: SnapshotFile,
-    ) -> Result<SnapshotResponse<TypeConfig>, CallError> {
-        let address = self.address();
-        let broken = |error: std::io::Error| CallError::Broken {
-            address: address.clone(),
-            why: format!("{}: {error}", file.path.display()),
-        };
-        let start = SnapshotStart { vote, meta, bytes: file.bytes };
-        let head = wire::seal(Kind::Request, &self.peers.header(self.target), &start);
-        let mut first = (head.len() as u32).to_le_bytes().to_vec();
-        first.extend_from_slice(&head);
-        let body = body(first, &file, &self.snapshots).await.map_err(broken)?;
-        let within = snapshot_deadline(file.bytes);
-        let request = self
-            .peers
-            .requests()
-            .post(format!("http://{address}/raft/snapshot"))
-            .timeout(within)
-            .body(body);
-        let response = self.peers.send(TrafficClass::Snapshot, request).await;
-        let response = response.map_err(|lost| super::peers::failed(&address, within, lost))?;
-        self.peers.answer(response, self.target, &address, within).await
-    }
 }

@@ -96,6 +96,10 @@ impl<S: Stream<Item = Request> + Send + Unpin> Way<'_, S> {
                 }
             };
             match next {
+                Some(request) if !self.link.may_send(&request) => {
+                    self.end();
+                    return Some(Err(self.link.too_far_behind()));
+                }
                 Some(request) => {
                     let is_awaited = request.entries.is_empty() && self.link.awaits_commits();
                     let request = self.cadence.pick(request, &mut self.requests, is_awaited).await;

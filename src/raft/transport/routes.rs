@@ -16,12 +16,11 @@ use axum::routing::post;
 use futures_util::StreamExt;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 
-use super::raft_network::snapshot_deadline;
 use super::rpc::{RpcRequest, RpcResult, answer, failed, has_room};
+use super::send_snapshot::STALL_MAX;
 use super::wire::{ReadIndex, Refusal, SnapshotStart};
 use super::{append_routes, append_stream};
 use crate::codec::DECODE_BYTES_MAX;
-use crate::env;
 use crate::machine::Command;
 use crate::raft::blobs::exchange as blob_exchange;
 use crate::raft::failover::{exchange, leader_stream};
@@ -32,6 +31,7 @@ use crate::raft::proposals::renewal_age_max;
 use crate::raft::storage::large_file::LargeFile;
 use crate::raft::time::renewal_age;
 use crate::raft::types::{Proposal, Role, SnapshotFile, TypeConfig};
+use crate::{env, task};
 
 /// Of an append: as much as decodes.
 const APPEND_BYTES_MAX: usize = DECODE_BYTES_MAX;
@@ -163,22 +163,34 @@ async fn snapshot(State(inner): State<Arc<NodeState>>, body: Body) -> RpcResult 
         let why = format!("not enough disk space for a snapshot of {bytes} bytes");
         return Err(Refusal::NotServing { why });
     }
-    let path = asked.member.incoming_snapshot().map_err(failed)?;
-    let received = receive(&path, &buffer[4 + head..], stream, start.bytes);
-    let received = tokio::time::timeout(snapshot_deadline(start.bytes), received).await;
-    let response = match received.map_err(failed).and_then(|done| done.map_err(failed)) {
+    let incoming = Incoming(asked.member.incoming_snapshot().map_err(failed)?);
+    let response = match receive(&incoming.0, &buffer[4 + head..], stream, start.bytes).await {
         Ok(()) => {
-            let file = SnapshotFile { path: path.clone(), bytes: start.bytes };
+            let file = SnapshotFile { path: incoming.0.clone(), bytes: start.bytes };
             let snapshot = openraft::Snapshot { meta: start.meta.clone(), snapshot: file };
-            let vote = start.vote;
-            asked.member.raft.install_full_snapshot(vote, snapshot).await.map_err(failed)
+            let (raft, vote) = (asked.member.raft.clone(), start.vote);
+            // This handler is dropped if the connection breaks, but Raft needs the file until it is done.
+            let install = task::spawn(async move {
+                let _incoming = incoming;
+                raft.install_full_snapshot(vote, snapshot).await.map_err(failed)
+            });
+            install.await.map_err(failed).and_then(|installed| installed)
         }
-        Err(error) => Err(error),
+        Err(error) => Err(failed(error)),
     };
-    // Installed means renamed away; what is still there was not wanted.
-    let _ = env::off_thread(move || std::fs::remove_file(&path)).await;
     asked.member.heard_leader(asked.from.from);
     Ok(answer(&asked.member, &asked.from, &response?))
+}
+
+/// A file in `incoming/`, which is removed however its transfer ends. An installed snapshot has another name by then.
+struct Incoming(std::path::PathBuf);
+
+impl Drop for Incoming {
+    fn drop(&mut self) {
+        let path = std::mem::take(&mut self.0);
+        // If this fails, the next start removes the file.
+        env::aside(move || drop(std::fs::remove_file(path)));
+    }
 }
 
 /// Writes exactly `bytes` bytes to a new file and syncs it.
@@ -194,7 +206,7 @@ async fn receive(
     #[cfg(feature = "test-util")]
     if crate::env::seeded::is_on() {
         let mut whole = first.to_vec();
-        while let Some(piece) = stream.next().await {
+        while let Some(piece) = tokio::time::timeout(STALL_MAX, stream.next()).await? {
             whole.extend_from_slice(&piece.map_err(std::io::Error::other)?);
         }
         return match whole.len() as u64 == bytes {
@@ -205,7 +217,7 @@ async fn receive(
     let mut file = LargeFile::create(path).await?;
     file.append(first).await?;
     let mut written = first.len() as u64;
-    while let Some(piece) = stream.next().await {
+    while let Some(piece) = tokio::time::timeout(STALL_MAX, stream.next()).await? {
         let piece = piece.map_err(std::io::Error::other)?;
         written += piece.len() as u64;
         if written > bytes {

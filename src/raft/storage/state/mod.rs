@@ -52,6 +52,7 @@ use super::data_dir::DataDir;
 use super::disk_space::DiskSpace;
 use super::files::OpenError;
 use super::log::LogStore;
+use super::retention::Build;
 use super::snapshot;
 use super::snapshot::{Snapshot, Snapshots};
 use crate::codec::Kind;
@@ -509,7 +510,8 @@ impl RaftStateMachine<TypeConfig> for StateStore {
             self.ask(Ask(None));
         }
         let (snapshots, waits) = (self.shared.snapshots.clone(), self.shared.waits.clone());
-        Builder { snapshots, waits, meta, state }
+        let _build = snapshots.retention.begin_build();
+        Builder { snapshots, waits, meta, state, _build }
     }
 
     async fn install_snapshot(
@@ -558,6 +560,7 @@ pub(crate) struct Builder {
     waits: Waits,
     meta: SnapshotMeta,
     state: Frozen,
+    _build: Build,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
