@@ -1,6 +1,7 @@
 //! Tests of the machine as a whole.
 
 mod against_model;
+mod archive;
 mod channel_owners;
 mod dedupe;
 mod golden;
