@@ -148,6 +148,9 @@ async fn scrape(State(watched): State<Watched>) -> Response {
     let window = look(&*watched.group, Machine::dedupe_window_ms);
     let help = "Period for which message ids are guaranteed to be deduplicated, in milliseconds";
     text.gauge("botmesh_dedupe_window_ms", help, window);
+    let is_shrunk = window < look(&*watched.group, |machine| machine.limits().dedupe_ms);
+    let help = "1 if dedupe_ids has shortened the deduplication window below dedupe_window";
+    text.gauge("botmesh_dedupe_window_shrunk", help, u64::from(is_shrunk));
     text.gauge("botmesh_sessions", "Live sessions, including lock sessions", sessions);
     text.gauge("botmesh_leads_held", "Leader leases currently held", leads);
     text.gauge("botmesh_turns_held", "Turns currently held", held);

@@ -12,6 +12,7 @@
 
 pub(crate) mod bootstrap;
 pub(crate) mod compaction;
+pub(crate) mod dedupe_window;
 pub(crate) mod low_disk;
 pub(crate) mod options;
 pub(crate) mod raft_settings;

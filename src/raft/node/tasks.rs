@@ -9,7 +9,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::error::Fatal;
 
 use super::shared::NodeState;
-use super::{bootstrap, compaction, low_disk};
+use super::{bootstrap, compaction, dedupe_window, low_disk};
 use crate::group::Unavailable;
 use crate::machine::archive::BACKLOG_STEP_MS;
 use crate::machine::{Command, Machine};
@@ -47,6 +47,7 @@ pub(crate) fn spawn(inner: &Arc<NodeState>, member: &Arc<Member>) {
         Box::pin(leader_watch::watch(member.clone())),
         Box::pin(beat_at_once(member.clone())),
         Box::pin(end_with_raft(member.clone())),
+        Box::pin(dedupe_window::watch(member.clone())),
         Box::pin(low_disk::watch(member.clone())),
         Box::pin(compaction::watch(member.clone(), inner.options.limits)),
         Box::pin(bootstrap::announce(inner.clone(), member.clone())),
