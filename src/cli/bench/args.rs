@@ -134,6 +134,9 @@ pub(crate) struct SizeArgs {
     /// Number of chats; four nodes hold them in this machine's memory
     #[arg(long, default_value_t = 100_000, value_name = "N")]
     pub(crate) chats: u32,
+    /// Number of replies that each chat receives
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    pub(crate) replies: u32,
     /// Leave each chat waiting in a conversation of a persistent flow
     #[arg(long)]
     pub(crate) conversations: bool,

@@ -1,6 +1,6 @@
 //! What a group costs that has met many chats: `botmesh bench size`.
 //!
-//! Each chat says one word through a webhook's provider and gets one answer, which stays listed. Then a follower
+//! Each chat says one word through a webhook's provider and gets one answer, or `--replies`, which stay listed. Then a follower
 //! in a process of its own does what operators ask of a node, and the clock and the kernel say what it took.
 
 use std::path::Path;
@@ -29,7 +29,7 @@ use crate::types::{ChatKey, Message, Prefix};
 const AT_ONCE: u32 = 250;
 /// Messages that are delivered and not handled yet.
 const UNDER_WAY: u32 = 4 * AT_ONCE;
-/// How long the bot may take for those.
+/// How long the bot may take for those, per 100 replies to each.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Chats whose replies are read again, spread evenly over all.
 const SAMPLE: u32 = 10_000;
@@ -49,9 +49,10 @@ async fn order(_at: At, c: &mut Convo<()>) -> crate::bot::Result<Next<At>> {
 
 /// Measures.
 pub(crate) async fn run(program: &Path, tls: Mode, args: &SizeArgs) -> Result<Report, Fault> {
-    let SizeArgs { chats, seconds, conversations, unload_after, .. } = *args;
+    let SizeArgs { chats, replies, seconds, conversations, unload_after, .. } = *args;
     let length = Duration::from_secs(seconds.into());
     let mut command = format!("botmesh bench size --chats {chats} --seconds {seconds}");
+    command.extend((replies > 1).then(|| format!(" --replies {replies}")));
     command.extend(conversations.then_some(" --conversations"));
     command.extend(unload_after.map(|after| format!(" --unload-after {}ms", after.as_millis())));
     let mut report = Report::new(command, 1);
@@ -61,14 +62,14 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &SizeArgs) -> Result<Re
 
     let room = Arc::new(Semaphore::new(UNDER_WAY as usize));
     let bot = start_bot(&cluster, args, room.clone()).await?;
-    report.add("fill", "s", timed("filling the chats", fill(&bot, &room, chats)).await?);
+    report.add("fill", "s", timed("filling the chats", fill(&bot, &room, args)).await?);
     with_progress(|| "writing the state to disk".to_owned(), cluster.saved()).await;
     report.add("rss_with_bot", "MiB", vec![process::resident_mib(std::process::id())?]);
     report.add("conversations_in_memory", "1", vec![bot.chats_in_memory() as f64]);
     bot.stop().await?;
     idle(&cluster, "filled", &[], seconds, &mut report).await?;
 
-    read_back(&cluster, chats, &mut report).await?;
+    read_back(&cluster, args, &mut report).await?;
 
     cluster.lead(Who::Here).await?;
     let (client, file) = (cluster.client()?, cluster.dir().join("backup"));
@@ -129,17 +130,19 @@ fn chat(number: u32) -> ChatKey {
     ChatKey::new("web", format!("user-{number}"))
 }
 
-/// Reads the replies of chats at rest: each has one.
-async fn read_back(cluster: &Cluster, chats: u32, report: &mut Report) -> Result<(), Fault> {
+/// Reads all replies of some chats at rest.
+async fn read_back(cluster: &Cluster, args: &SizeArgs, report: &mut Report) -> Result<(), Fault> {
+    let (chats, expected) = (args.chats, args.replies as usize);
     let store = GroupStore::new(cluster.group(), Prefix::new("size")?);
     let (mut took, mut checks) = (Vec::new(), Checks::default());
     for number in (0..chats).step_by((chats / SAMPLE).max(1) as usize) {
         let began = Instant::now();
-        let replies = store.outbox(&chat(number).to_string(), 0, 2).await?;
+        let replies = store.outbox(&chat(number).to_string(), 0, expected + 1).await?;
         took.push(began.elapsed().as_secs_f64() * 1_000.0);
-        checks.lost +=
-            u64::from(!replies.iter().any(|reply| reply.in_reply_to == format!("m-{number}")));
-        checks.doubled += u64::from(replies.len() > 1);
+        let id = format!("m-{number}");
+        let found = replies.iter().filter(|reply| reply.in_reply_to == id).count();
+        checks.lost += expected.saturating_sub(found) as u64;
+        checks.doubled += u64::from(replies.len() > expected);
     }
     report.add("read_at_rest", "ms", took);
     report.checked(checks);
@@ -154,9 +157,12 @@ async fn start_bot(
 ) -> Result<Bot, Fault> {
     let store = GroupStore::new(cluster.group(), Prefix::new("size")?);
     let coordination = Coordination::new(store.coordinator(CoordinatorOptions::default()));
-    let converses = args.conversations;
+    let (converses, replies) = (args.conversations, args.replies);
     let mut bot = Bot::builder().flow(Flow::new(ORDER, order).persistent());
     bot = bot.on(Route::Any, async move |ctx: &mut Ctx| {
+        for _ in 1..replies {
+            ctx.reply(GREETING).await?;
+        }
         match converses {
             true => ctx.enter(ORDER, ()).await?,
             false => ctx.reply(GREETING).await?,
@@ -173,13 +179,14 @@ async fn start_bot(
     Ok(bot)
 }
 
-async fn fill(bot: &Bot, room: &Semaphore, chats: u32) -> Result<(), Fault> {
+async fn fill(bot: &Bot, room: &Semaphore, args: &SizeArgs) -> Result<(), Fault> {
+    let (chats, patience) = (args.chats, PATIENCE * args.replies.div_ceil(100));
     let message = |n| Message::text(format!("m-{n}"), chat(n), "hello");
     for first in (0..chats).step_by(AT_ONCE as usize) {
         let count = AT_ONCE.min(chats - first);
-        timeout(PATIENCE, room.acquire_many(count)).await??.forget();
+        timeout(patience, room.acquire_many(count)).await??.forget();
         bot.link().deliver((first..first + count).map(message).collect()).await?;
     }
-    timeout(PATIENCE, room.acquire_many(UNDER_WAY)).await??.forget();
+    timeout(patience, room.acquire_many(UNDER_WAY)).await??.forget();
     Ok(())
 }
