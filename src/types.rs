@@ -478,3 +478,12 @@ impl std::str::FromStr for ChatAccess {
         }
     }
 }
+
+/// Shortens text from another program to a length that suits an error, a log line or a listing.
+pub(crate) fn excerpt(text: String) -> String {
+    const CHARS_MAX: usize = 500;
+    match text.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    }
+}

@@ -65,12 +65,30 @@ struct Reply {
     why: String,
 }
 
+/// Reads all pages of `GET /bot/dead` into one.
+async fn all_dead_letters(client: &Client) -> Result<serde_json::Value, Failure> {
+    let mut all = client.get("/bot/dead").await?;
+    let mut next = all.as_object_mut().and_then(|all| all.remove("next"));
+    while let Some(serde_json::Value::String(after)) = next {
+        let after =
+            percent_encoding::utf8_percent_encode(&after, percent_encoding::NON_ALPHANUMERIC);
+        let mut page = client.get(&format!("/bot/dead?after={after}")).await?;
+        if let (Some(all), Some(more)) =
+            (all["replies"].as_array_mut(), page["replies"].as_array_mut())
+        {
+            all.append(more);
+        }
+        next = page.get("next").cloned();
+    }
+    Ok(all)
+}
+
 /// `botmesh dead`.
 pub(crate) async fn dead(settings: &Settings, what: &Dead) -> Result<String, Failure> {
     let client = Client::new(settings)?;
     let (args, action) = match what {
         Dead::List(call) => {
-            let answer = client.get("/bot/dead").await?;
+            let answer = all_dead_letters(&client).await?;
             if call.json {
                 return Ok(pretty(&answer));
             }

@@ -38,6 +38,7 @@ mod body;
 mod error;
 mod outage;
 mod remote;
+mod response_budget;
 mod seldom;
 mod slow_bodies;
 

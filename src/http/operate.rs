@@ -2,7 +2,7 @@
 //!
 //! | request | response |
 //! |---|---|
-//! | `GET /bot/dead` | `{messages: [{ticket, id, chat, attempts}], replies: [{id, chat, why, at_ms}]}` |
+//! | `GET /bot/dead[?after=NEXT]` | `{messages: [{ticket, id, chat, attempts}], replies: [{id, chat, why, at_ms}], next?}`; up to 1,000 replies per page |
 //! | `POST /bot/dead` `{id, action: "retry" or "drop"}` | `{done}`; for a message, pass its ticket as `id` |
 //! | `GET /bot/chat?key=KEY[&all]` | the chat's status; with `all`, also its stored data, including message text |
 
@@ -19,7 +19,12 @@ use serde_json::{Value, json};
 use crate::bot::Bot;
 use crate::group::{Group, look};
 use crate::provider::webhook::form_pairs;
-use crate::types::{ChatKey, Prefix, TicketId};
+use crate::types::{ChatKey, Prefix, TicketId, excerpt};
+
+/// Undelivered replies on one page of `GET /bot/dead`.
+const DEAD_REPLIES_MAX: usize = 1_000;
+/// Bytes of each list in `GET /bot/chat?all`.
+const EXPORTED_BYTES_MAX: usize = 16 << 20;
 
 /// A handle to the bot that the operator routes act on. It is empty until [`Operated::set`] is
 /// called.
@@ -75,20 +80,37 @@ pub fn router(operated: Operated) -> Router {
         .with_state(operated)
 }
 
-async fn dead(State(operated): State<Operated>) -> Result<Json<Value>, Problem> {
+async fn dead(
+    State(operated): State<Operated>,
+    RawQuery(query): RawQuery,
+) -> Result<Json<Value>, Problem> {
     let OperatedBot { bot, .. } = operated.bot()?;
-    let letters = bot.store().dead_letters().await.map_err(unread)?.into_iter().map(|letter| {
+    let asked = form_pairs(query.as_deref().unwrap_or_default());
+    let after = asked.iter().find(|(name, _)| name == "after").map(|(_, key)| key.as_str());
+    // Dead-lettered messages have a limit of their own, and are all on the first page.
+    let letters = match after {
+        None => bot.store().dead_letter_summaries().await.map_err(unread)?,
+        Some(_) => Vec::new(),
+    };
+    let letters = letters.into_iter().map(|letter| {
         json!({
             "ticket": letter.ticket, "id": letter.record.id, "chat": letter.record.chat,
             "attempts": letter.record.attempts,
         })
     });
-    let replies = bot.handle().undelivered().await.map_err(unread)?.into_iter().map(|kept| {
-        let (id, chat) = (kept.id, kept.chat.to_string());
-        json!({ "id": id, "chat": chat, "why": kept.why, "at_ms": kept.at_ms })
+    let (handle, mut replies, mut next) = (bot.handle(), Vec::new(), None);
+    let visited = handle.visit_undelivered(after, |row, kept| {
+        let (id, chat, why) = (kept.id, kept.chat.to_string(), excerpt(kept.why));
+        replies.push(json!({ "id": id, "chat": chat, "why": why, "at_ms": kept.at_ms }));
+        next = (replies.len() == DEAD_REPLIES_MAX).then_some(row.key);
+        next.is_none()
     });
-    let (messages, replies): (Vec<Value>, Vec<Value>) = (letters.collect(), replies.collect());
-    Ok(Json(json!({ "messages": messages, "replies": replies })))
+    visited.await.map_err(unread)?;
+    let mut page = json!({ "messages": letters.collect::<Vec<_>>(), "replies": replies });
+    if let Some(next) = next {
+        page["next"] = next.into();
+    }
+    Ok(Json(page))
 }
 
 #[derive(Deserialize)]
@@ -151,7 +173,7 @@ async fn chat(
     let (holder, waiting) = look(&**group, |machine| machine.turn_line(prefix, &status.chat));
     shown["turn"] = json!({ "holder": holder, "waiting": waiting });
     if named("all").is_some() {
-        shown["kept"] = handle.export(&chat).await.map_err(unread)?;
+        shown["kept"] = handle.export_within(&chat, EXPORTED_BYTES_MAX).await.map_err(unread)?;
     }
     Ok(Json(shown))
 }

@@ -12,10 +12,12 @@ use axum::extract::{RawPathParams, Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
+use futures_util::{StreamExt, stream};
 
 use super::body::BodyBudget;
 use super::error::ApiError;
 use super::gate::Gate;
+use super::response_budget::ResponseBudget;
 use super::slow_bodies::SlowBodies;
 use super::{body, descriptors, outage, webchat as chat_page};
 use crate::bot::Bot;
@@ -119,6 +121,7 @@ pub fn webhooks<S: Clone + Send + Sync + 'static>(webhooks: Webhooks) -> Router<
         budget: BodyBudget::new(LARGE_BODIES_BYTES_MAX),
         slow: SlowBodies::new(slow_max, LARGE_BODIES_BYTES_MAX / 2),
         in_flight: Gate::new(WEBHOOKS_IN_FLIGHT_MAX),
+        unread: ResponseBudget::default(),
     };
     Router::new()
         .route("/webhooks/{provider}", any(handle))
@@ -132,6 +135,7 @@ struct Shared {
     budget: BodyBudget,
     slow: SlowBodies,
     in_flight: Gate,
+    unread: ResponseBudget,
 }
 
 async fn handle(
@@ -139,7 +143,7 @@ async fn handle(
     params: RawPathParams,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let Shared { webhooks, budget, slow, in_flight } = &*shared;
+    let Shared { webhooks, budget, slow, in_flight, unread } = &*shared;
     let part = |name| params.iter().find(|(found, _)| *found == name).map(|(_, text)| text);
     let hook = part("provider").and_then(|id| webhooks.hooks.get(id)).ok_or(ApiError::NoRoute)?;
     let path = part("path").unwrap_or_default().to_owned();
@@ -159,10 +163,20 @@ async fn handle(
         headers: headers.collect(),
         body,
     };
-    let is_post = asked.method == "POST";
-    let store = &*webhooks.store;
-    let handled = hook.handle(asked, &webhooks.link, store);
-    respond(if is_post { outage::fail_fast(store, handled).await } else { handled.await })
+    let (link, store) = (&webhooks.link, &webhooks.store);
+    let (is_post, mut rest) = (asked.method == "POST", None);
+    let handled = async {
+        let answer;
+        (answer, rest) = hook.handle_streaming(asked, link, store).await;
+        answer
+    };
+    let mut answer =
+        if is_post { outage::fail_fast(&**store, handled).await } else { handled.await };
+    let Some(rest) = rest else { return respond(answer) };
+    // Charged now, while the request can still be rejected with a status.
+    let first = stream::iter([Ok(unread.charge(std::mem::take(&mut answer.body))?)]);
+    let body = axum::body::Body::from_stream(first.chain(unread.clone().stream(rest)));
+    Ok(respond(answer)?.map(|_| body))
 }
 
 /// Converts a provider's response.

@@ -179,15 +179,29 @@ impl Machine {
 
     /// Dead letters of a prefix.
     pub fn dead_letters(&self, prefix: &Prefix) -> Vec<DeadLetter> {
+        self.copy_dead_letters(prefix, JournalRecord::clone)
+    }
+
+    /// The same with empty bodies, which may have a megabyte each.
+    pub(crate) fn dead_letter_summaries(&self, prefix: &Prefix) -> Vec<DeadLetter> {
+        self.copy_dead_letters(prefix, |record| JournalRecord {
+            id: record.id.clone(),
+            channel: record.channel.clone(),
+            chat: record.chat.clone(),
+            body: Vec::new(),
+            attempts: record.attempts,
+        })
+    }
+
+    fn copy_dead_letters(
+        &self,
+        prefix: &Prefix,
+        copy: fn(&JournalRecord) -> JournalRecord,
+    ) -> Vec<DeadLetter> {
         let Some(prefix) = self.prefix_id(prefix) else { return Vec::new() };
         let of = |ticket| TicketKey { prefix, ticket: TicketId(ticket) };
         let found = self.tables.dead.range(of(0)..=of(u64::MAX));
-        found
-            .map(|(key, record)| DeadLetter {
-                ticket: key.ticket,
-                record: JournalRecord::clone(record),
-            })
-            .collect()
+        found.map(|(key, record)| DeadLetter { ticket: key.ticket, record: copy(record) }).collect()
     }
 
     /// Tasks of a prefix that are due at or before `until_ms`, earliest first.

@@ -83,6 +83,7 @@ mod pace;
 mod reach;
 mod receipt;
 mod reply;
+mod reply_list;
 #[cfg(feature = "test-util")]
 pub mod scripted;
 mod signature;
@@ -99,8 +100,10 @@ pub(crate) use lease::Until;
 pub use link::{Inbox, Link, Notice};
 pub use pace::{Pace, Rate};
 pub use receipt::{Receipt, ReceiptState};
-pub use reply::{Body, Reply, replies, room};
-pub(crate) use reply::{ContentBody, addressed, full_replies};
+pub use reply::{Body, Reply, room};
+pub(crate) use reply::{ContentBody, addressed};
+pub use reply_list::replies;
+pub(crate) use reply_list::{ReplyList, read_next};
 pub use signature::Secret;
 pub(crate) use signature::{bearer, require_secret};
 
@@ -563,6 +566,11 @@ pub struct WebhookResponse {
     pub body: bytes::Bytes,
 }
 
+/// The part of a response body that follows [`WebhookResponse::body`]. After an error, close the
+/// connection so that the client sees an incomplete response.
+pub type BodyStream =
+    futures_util::stream::BoxStream<'static, Result<bytes::Bytes, crate::store::StoreError>>;
+
 /// The handler for a provider's webhook. It does not depend on an HTTP framework, so it can be
 /// mounted in any server.
 #[async_trait]
@@ -575,6 +583,18 @@ pub trait Webhook: Send + Sync + 'static {
         link: &Link,
         store: &dyn crate::store::Store,
     ) -> WebhookResponse;
+
+    /// Handles one request like [`Webhook::handle`], but may return the rest of a long body as a
+    /// stream. Botmesh's routers call this method, and a wrapper should forward it. The default
+    /// calls `handle`.
+    async fn handle_streaming(
+        &self,
+        request: WebhookRequest,
+        link: &Link,
+        store: &Arc<dyn crate::store::Store>,
+    ) -> (WebhookResponse, Option<BodyStream>) {
+        (self.handle(request, link, &**store).await, None)
+    }
 
     /// Describes what anyone can do here without credentials, and how to prevent it. The text is logged at startup
     /// if the listener may be reachable from other machines. Defaults to `None`.

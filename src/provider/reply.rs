@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::content::{Content, Platform};
-use crate::store::{Consistency, OutboxEntry, RowKey, Store, StoreError, Table};
+use crate::store::OutboxEntry;
 use crate::types::ChatKey;
 
 /// Returns the key of a chat's outbox.
@@ -163,51 +163,6 @@ impl Reply {
             text: body.text,
             fence: entry.fence,
             turn_seq: entry.turn_seq,
-        }
-    }
-}
-
-/// Entries asked for at once.
-const PAGE: usize = 256;
-
-/// Returns the last `keep` replies of a chat in the order they were sent. The result reflects every
-/// commit made before the call.
-pub async fn replies(
-    store: &dyn Store,
-    channel: &str,
-    chat: &str,
-    participant: Option<&str>,
-    keep: usize,
-) -> Result<Vec<Reply>, StoreError> {
-    let full = full_replies(store, channel, chat, participant, keep).await?;
-    Ok(full.into_iter().map(|full| full.reply).collect())
-}
-
-/// As [`replies`], with whatever they have besides text.
-pub(crate) async fn full_replies(
-    store: &dyn Store,
-    channel: &str,
-    chat: &str,
-    participant: Option<&str>,
-    keep: usize,
-) -> Result<Vec<FullReply>, StoreError> {
-    let room = ChatKey::new(channel, chat).to_string();
-    // The outbox is read from this node; a linearizable read before it brings the node up to now.
-    store.read(&RowKey::new(Table::Chat, &room), Consistency::Linearizable).await?;
-    let mut found = std::collections::VecDeque::new();
-    let mut after = 0;
-    loop {
-        let page = store.outbox(&room, after, PAGE).await?;
-        let Some(last) = page.last() else { return Ok(found.into()) };
-        after = last.number;
-        for full in page.iter().map(|entry| FullReply::from_entry(chat, entry)) {
-            if participant.is_some() && full.reply.participant.as_deref() != participant {
-                continue;
-            }
-            if found.len() == keep {
-                found.pop_front();
-            }
-            found.push_back(full);
         }
     }
 }

@@ -103,6 +103,14 @@ macro_rules! pass_on {
                 let $this = self;
                 $inner.outbox(chat, after, limit).await
             }
+            async fn outbox_page(
+                &self,
+                chat: &str,
+                after: u64,
+            ) -> Result<Vec<OutboxEntry>, StoreError> {
+                let $this = self;
+                $inner.outbox_page(chat, after).await
+            }
             async fn outbox_owner(&self, chat: &str) -> Result<Option<Incarnation>, StoreError> {
                 let $this = self;
                 $inner.outbox_owner(chat).await
@@ -143,6 +151,10 @@ macro_rules! pass_on {
             async fn dead_letters(&self) -> Result<Vec<DeadLetter>, StoreError> {
                 let $this = self;
                 $inner.dead_letters().await
+            }
+            async fn dead_letter_summaries(&self) -> Result<Vec<DeadLetter>, StoreError> {
+                let $this = self;
+                $inner.dead_letter_summaries().await
             }
             async fn settle_dead_letter(
                 &self,

@@ -426,6 +426,12 @@ impl Store for GroupStore {
         self.fetch(|machine| machine.fetch_outbox(&self.prefix, chat, after, limit), query).await
     }
 
+    async fn outbox_page(&self, chat: &str, after: u64) -> Result<Vec<OutboxEntry>, StoreError> {
+        let (prefix, limit, bytes) = (&self.prefix, super::OUTBOX_PAGE, super::OUTBOX_PAGE_BYTES);
+        let query = || Query::Outbox { prefix: prefix.clone(), chat: chat.into(), after, limit };
+        self.fetch(|m| m.fetch_outbox_within(prefix, chat, after, usize::MAX, bytes), query).await
+    }
+
     async fn outbox_owner(&self, chat: &str) -> Result<Option<Incarnation>, StoreError> {
         let query = || Query::OutboxOwner(self.prefix.clone(), chat.to_owned());
         self.look_up(|machine| machine.outbox_owner(&self.prefix, chat), query).await
@@ -498,6 +504,12 @@ impl Store for GroupStore {
         self.barrier().await?;
         let query = || Query::DeadLetters(self.prefix.clone());
         self.look_up(|machine| machine.dead_letters(&self.prefix), query).await
+    }
+
+    async fn dead_letter_summaries(&self) -> Result<Vec<DeadLetter>, StoreError> {
+        self.barrier().await?;
+        let query = || Query::DeadLetters(self.prefix.clone());
+        self.look_up(|machine| machine.dead_letter_summaries(&self.prefix), query).await
     }
 
     async fn settle_dead_letter(&self, ticket: TicketId, retry: bool) -> Result<bool, CommitError> {

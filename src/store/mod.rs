@@ -296,6 +296,11 @@ pub struct Claim {
     pub attempt: u32,
 }
 
+/// Entries of an outbox page if their size is not known in advance.
+const OUTBOX_PAGE: usize = 8;
+/// Bytes after which a page ends if it is.
+const OUTBOX_PAGE_BYTES: usize = 64 << 10;
+
 /// The storage backend of a bot. See the [module documentation](self) for how to use it.
 ///
 /// A store that wraps another must forward every method, including those with a default
@@ -366,6 +371,12 @@ pub trait Store: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<OutboxEntry>, StoreError>;
 
+    /// Returns the next entries like [`Store::outbox`], but only as many as take little memory. The
+    /// result is empty only at the end of the outbox. The default returns up to eight entries.
+    async fn outbox_page(&self, chat: &str, after: u64) -> Result<Vec<OutboxEntry>, StoreError> {
+        self.outbox(chat, after, OUTBOX_PAGE).await
+    }
+
     /// Returns the session responsible for sending a chat's outbox, according to this node's copy.
     ///
     /// A live session remains the owner until it marks the last entry as sent.
@@ -422,6 +433,12 @@ pub trait Store: Send + Sync + 'static {
     /// See [`StoreExt::retry_dead_letter`] and [`StoreExt::discard_dead_letter`].
     #[doc(alias = "dlq")]
     async fn dead_letters(&self) -> Result<Vec<DeadLetter>, StoreError>;
+
+    /// Returns the dead letters for a listing. Unlike [`Store::dead_letters`], which the default
+    /// calls, it may leave their bodies empty.
+    async fn dead_letter_summaries(&self) -> Result<Vec<DeadLetter>, StoreError> {
+        self.dead_letters().await
+    }
 
     /// Requeues a dead letter if `retry` is `true`, and deletes it otherwise. Returns `false` if no
     /// dead letter has this ticket.

@@ -38,13 +38,24 @@ pub(super) async fn keep(
 }
 
 impl BotHandle {
-    async fn kept(&self) -> Result<Vec<(RowKey, Undelivered)>, StoreError> {
-        undelivered_rows::all(&*self.services.store).await
-    }
-
     /// Lists the replies from the last 30 days that could not be delivered, oldest first.
     pub async fn undelivered(&self) -> Result<Vec<Undelivered>, StoreError> {
-        Ok(self.kept().await?.into_iter().map(|(_, kept)| kept).collect())
+        let mut all = Vec::new();
+        self.visit_undelivered(None, |_, kept| {
+            all.push(kept);
+            true
+        })
+        .await?;
+        Ok(all)
+    }
+
+    /// See [`undelivered_rows::visit`].
+    pub(crate) async fn visit_undelivered(
+        &self,
+        after: Option<&str>,
+        take: impl FnMut(RowKey, Undelivered) -> bool,
+    ) -> Result<(), StoreError> {
+        undelivered_rows::visit(&*self.services.store, after, take).await
     }
 
     /// Queues an [undelivered](Self::undelivered) reply again, after the chat's other pending
@@ -53,8 +64,8 @@ impl BotHandle {
     /// Returns `false` if no undelivered reply has this ID.
     #[doc(alias("resend", "retry"))]
     pub async fn redeliver(&self, id: &str) -> Result<bool, PostError> {
-        let kept = self.kept().await.map_err(unread)?;
-        let Some((row, kept)) = kept.into_iter().find(|(_, kept)| kept.id == id) else {
+        let kept = undelivered_rows::find(&*self.services.store, id).await.map_err(unread)?;
+        let Some((row, kept)) = kept else {
             return Ok(false);
         };
         // Under its own id and time: whoever asks twice sends it once.
@@ -68,8 +79,8 @@ impl BotHandle {
     /// Deletes an [undelivered](Self::undelivered) reply. Returns `false` if no undelivered reply
     /// has this ID.
     pub async fn drop_undelivered(&self, id: &str) -> Result<bool, PostError> {
-        let kept = self.kept().await.map_err(unread)?;
-        let Some((row, _)) = kept.into_iter().find(|(_, kept)| kept.id == id) else {
+        let kept = undelivered_rows::find(&*self.services.store, id).await.map_err(unread)?;
+        let Some((row, _)) = kept else {
             return Ok(false);
         };
         let delete = Op::Delete { row, expect: Expect::Any };

@@ -10,7 +10,7 @@ use crate::types::ChatKey;
 /// What their keys begin with; then the time, and a digest of the reply's id.
 const ROWS: &str = "botmesh.undelivered/";
 /// Rows read at once.
-const PAGE: usize = 256;
+const PAGE: usize = 32;
 
 /// A reply that could not be delivered. See
 /// [`BotHandle::undelivered`](crate::bot::BotHandle::undelivered).
@@ -35,33 +35,57 @@ impl Undelivered {
     }
 }
 
-/// All that are kept, the oldest first.
-pub(crate) async fn all(store: &dyn Store) -> Result<Vec<(RowKey, Undelivered)>, StoreError> {
-    let (mut found, mut after) = (Vec::new(), ROWS.to_owned());
+/// Passes the kept replies to `take`, the oldest first, until it returns `false`. Starts after the row with this key,
+/// if there is one. Their number has no limit, so callers retain only what they need.
+pub(crate) async fn visit(
+    store: &dyn Store,
+    after: Option<&str>,
+    mut take: impl FnMut(RowKey, Undelivered) -> bool,
+) -> Result<(), StoreError> {
+    let mut after = after.filter(|key| key.starts_with(ROWS)).unwrap_or(ROWS).to_owned();
     loop {
         let page = store.scan(Table::Kv, Some(&after), PAGE).await?;
         let last = page.len() < PAGE;
         for (row, content) in page {
             if !row.key.starts_with(ROWS) {
-                return Ok(found);
+                return Ok(());
             }
             after.clone_from(&row.key);
-            if let Ok(kept) = serde_json::from_slice(&content.value) {
-                found.push((row, kept));
+            if serde_json::from_slice(&content.value).is_ok_and(|kept| !take(row, kept)) {
+                return Ok(());
             }
         }
         if last {
-            return Ok(found);
+            return Ok(());
         }
     }
 }
 
-/// Those of a chat.
-pub(crate) async fn of(
+/// Returns the reply with this id.
+pub(crate) async fn find(
+    store: &dyn Store,
+    id: &str,
+) -> Result<Option<(RowKey, Undelivered)>, StoreError> {
+    let mut found = None;
+    visit(store, None, |row, kept| {
+        found = (kept.id == id).then_some((row, kept));
+        found.is_none()
+    })
+    .await?;
+    Ok(found)
+}
+
+/// Passes those of a chat to `take`.
+pub(crate) async fn visit_chat(
     store: &dyn Store,
     chat: &ChatKey,
-) -> Result<Vec<(RowKey, Undelivered)>, StoreError> {
-    let mut found = all(store).await?;
-    found.retain(|(_, kept)| kept.chat == *chat);
-    Ok(found)
+    mut take: impl FnMut(RowKey, Undelivered),
+) -> Result<(), StoreError> {
+    visit(store, None, |row, kept| {
+        if kept.chat == *chat {
+            take(row, kept);
+        }
+        true
+    })
+    .await
 }

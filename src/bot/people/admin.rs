@@ -108,7 +108,16 @@ impl BotHandle {
     /// Data that your handlers wrote elsewhere is not included.
     #[doc(alias = "gdpr")]
     pub async fn export(&self, chat: &ChatKey) -> Result<Value, PeopleError> {
-        Ok(personal_data::export(&*self.services.store, chat).await?)
+        self.export_within(chat, usize::MAX).await
+    }
+
+    /// As [`BotHandle::export`], with only the newest `bytes` of each list. `omitted` counts the rest.
+    pub(crate) async fn export_within(
+        &self,
+        chat: &ChatKey,
+        bytes: usize,
+    ) -> Result<Value, PeopleError> {
+        Ok(personal_data::export(&*self.services.store, chat, bytes).await?)
     }
 
     /// Deletes the data that [`BotHandle::export`] returns, after the chat's queued messages have
@@ -129,7 +138,7 @@ impl BotHandle {
             let (chat, why) = (chat.to_string(), error.to_string());
             PeopleError::Chat { chat, why }
         })?;
-        for letter in store.dead_letters().await? {
+        for letter in store.dead_letter_summaries().await? {
             if letter.record.chat == chat.to_string() {
                 store.settle_dead_letter(letter.ticket, false).await?;
             }

@@ -9,8 +9,8 @@ use crate::provider::{Body, room};
 use crate::store::{Consistency, StoreError};
 use crate::types::{ChatKey, TicketId};
 
-/// Entries of the outbox read at once.
-const PAGE: usize = 256;
+/// The most undelivered replies that a status names.
+const UNDELIVERED_MAX: usize = 10_000;
 
 /// The status of a chat, without any message content. See [`BotHandle::chat_status`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,7 +63,7 @@ impl BotHandle {
         let with_person = store.read(&taken_over(chat), Consistency::Linearizable).await?.is_some();
         let (room, mut after, mut unsent) = (room(chat), 0, Vec::new());
         loop {
-            let page = store.outbox(&room, after, PAGE).await?;
+            let page = store.outbox_page(&room, after).await?;
             let Some(last) = page.last() else { break };
             after = last.number;
             let ours = page.into_iter().filter(|entry| {
@@ -72,15 +72,20 @@ impl BotHandle {
             unsent.extend(ours.map(|entry| entry.id));
         }
         let key = chat.to_string();
-        let letters = store.dead_letters().await?.into_iter();
+        let letters = store.dead_letter_summaries().await?.into_iter();
         let letters = letters.filter(|letter| letter.record.chat == key);
-        let undelivered = self.undelivered().await?.into_iter().filter(|kept| kept.chat == *chat);
+        let mut undelivered = Vec::new();
+        self.visit_undelivered(None, |_, kept| {
+            undelivered.extend((kept.chat == *chat).then_some(kept.id));
+            undelivered.len() < UNDELIVERED_MAX
+        })
+        .await?;
         Ok(ChatStatus {
             conversation,
             with_person,
             unsent,
             dead_letters: letters.map(|letter| letter.ticket).collect(),
-            undelivered: undelivered.map(|kept| kept.id).collect(),
+            undelivered,
             chat: key,
         })
     }

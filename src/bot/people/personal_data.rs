@@ -1,12 +1,17 @@
 //! All that is kept of somebody: the rows of their chat, to show or to delete.
 
-use serde_json::{Map, Value, json};
+use std::collections::VecDeque;
+
+use serde::Serialize;
+use serde_json::{Map, Value};
 
 use super::rows::rows;
 use crate::bot::delivery::{tags, undelivered_rows};
 use crate::bot::outreach::reminders;
-use crate::provider::{full_replies, room};
-use crate::store::{Consistency, Expect, Op, Outgoing, RowKey, Store, StoreError, Table};
+use crate::provider::{ReplyList, room};
+use crate::store::{
+    Consistency, DeadLetter, Expect, Op, Outgoing, RowKey, Store, StoreError, Table,
+};
 use crate::types::ChatKey;
 
 /// Replies shown.
@@ -19,8 +24,36 @@ fn shown(value: &[u8]) -> Value {
     serde_json::from_slice(value).unwrap_or_else(|_| text())
 }
 
-/// All of it as JSON.
-pub(crate) async fn export(store: &dyn Store, chat: &ChatKey) -> Result<Value, StoreError> {
+/// The newest items of a list that fit into `room` bytes of JSON.
+#[derive(Default)]
+struct Newest {
+    room: usize,
+    items: VecDeque<Vec<u8>>,
+    bytes: usize,
+    omitted: u64,
+}
+
+impl Newest {
+    fn push(&mut self, item: &impl Serialize) {
+        // Strings, numbers and JSON values always serialize.
+        let item = serde_json::to_vec(item).unwrap_or_default();
+        self.bytes += item.len();
+        self.items.push_back(item);
+        while self.bytes > self.room
+            && let Some(oldest) = self.items.pop_front()
+        {
+            self.bytes -= oldest.len();
+            self.omitted += 1;
+        }
+    }
+}
+
+/// All of it as JSON, with at most `bytes` of each list.
+pub(crate) async fn export(
+    store: &dyn Store,
+    chat: &ChatKey,
+    bytes: usize,
+) -> Result<Value, StoreError> {
     let mut found = Map::new();
     found.insert("key".to_owned(), chat.to_string().into());
     for (name, row) in rows(chat) {
@@ -28,24 +61,40 @@ pub(crate) async fn export(store: &dyn Store, chat: &ChatKey) -> Result<Value, S
             found.insert(name.to_owned(), shown(&row.value));
         }
     }
-    let reminders = reminders::of(store, chat).await?;
-    let reminders: Vec<Value> = reminders.iter().map(|(_, row)| shown(&row.value)).collect();
+    let [mut reminders, mut replies, mut undelivered, mut letters] =
+        [(); 4].map(|()| Newest { room: bytes, ..Newest::default() });
+    for (_, row) in reminders::of(store, chat).await? {
+        reminders.push(&shown(&row.value));
+    }
     let participant = chat.participant.as_deref();
-    let replies = full_replies(store, &chat.channel, &chat.chat, participant, REPLIES_MAX).await?;
-    let letters = store.dead_letters().await?.into_iter();
-    let letters = letters.filter(|letter| letter.record.chat == chat.to_string());
-    let letters: Vec<Value> = letters.map(|letter| shown(&letter.record.body)).collect();
-    let undelivered = undelivered_rows::of(store, chat).await?.into_iter();
-    let undelivered: Vec<_> = undelivered.map(|(_, kept)| kept).collect();
-    for (name, values) in [
-        ("reminders", json!(reminders)),
-        ("replies", json!(replies)),
-        ("undelivered", json!(undelivered)),
-        ("dead_letters", json!(letters)),
-    ] {
-        if values.as_array().is_some_and(|values| !values.is_empty()) {
-            found.insert(name.to_owned(), values);
+    let mut list =
+        ReplyList::open(store, &chat.channel, &chat.chat, participant, REPLIES_MAX).await?;
+    while let Some(page) = list.next_page(store).await? {
+        page.iter().for_each(|reply| replies.push(reply));
+    }
+    undelivered_rows::visit_chat(store, chat, |_, kept| undelivered.push(&kept)).await?;
+    let is_ours = |letter: &DeadLetter| letter.record.chat == chat.to_string();
+    if store.dead_letter_summaries().await?.iter().any(is_ours) {
+        for letter in store.dead_letters().await?.into_iter().filter(is_ours) {
+            letters.push(&shown(&letter.record.body));
         }
+    }
+    let mut omitted = Map::new();
+    for (name, list) in [
+        ("reminders", reminders),
+        ("replies", replies),
+        ("undelivered", undelivered),
+        ("dead_letters", letters),
+    ] {
+        if !list.items.is_empty() {
+            found.insert(name.to_owned(), list.items.iter().map(|item| shown(item)).collect());
+        }
+        if list.omitted > 0 {
+            omitted.insert(name.to_owned(), list.omitted.into());
+        }
+    }
+    if !omitted.is_empty() {
+        found.insert("omitted".to_owned(), omitted.into());
     }
     Ok(found.into())
 }
@@ -56,7 +105,7 @@ pub(crate) async fn deletion(store: &dyn Store, chat: &ChatKey) -> Result<Vec<Op
     let mut rows: Vec<RowKey> = named.collect();
     rows.extend(reminders::of(store, chat).await?.into_iter().flat_map(|(rows, _)| rows));
     rows.extend(tagged(store, chat).await?);
-    rows.extend(undelivered_rows::of(store, chat).await?.into_iter().map(|(row, _)| row));
+    undelivered_rows::visit_chat(store, chat, |row, _| rows.push(row)).await?;
     let delete = |row| Op::Delete { row, expect: Expect::Any };
     let mut ops: Vec<Op> = rows.into_iter().map(delete).collect();
     if chat.participant.is_none() {

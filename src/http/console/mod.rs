@@ -101,7 +101,12 @@ impl Console {
                 if happened.len() == EVENTS_MAX {
                     happened.pop_front();
                 }
-                happened.push_back(Happened { number, at_ms, what, chat });
+                happened.push_back(Happened {
+                    number,
+                    at_ms,
+                    what: crate::types::excerpt(what),
+                    chat,
+                });
             }
         });
     }

@@ -352,6 +352,12 @@ fn execute(
 
 /// Runs a query. Of rows it returns one page.
 async fn run_query(group: &dyn Group, query: Query) -> QueryResult {
+    if let Query::Outbox { prefix, chat, after, limit } = &query {
+        // Reading stops where the response is certain to be rejected as too large.
+        let bytes = wire::SERVER_FRAME_BYTES_MAX + wire::PAGE_BYTES_MAX;
+        let found = fetch(group, |m| m.fetch_outbox_within(prefix, chat, *after, *limit, bytes));
+        return QueryResult::Outbox(found.await);
+    }
     let Query::Rows { mut from, mut after, mut limit } = query else {
         return fetch(group, |machine| query.fetch(machine)).await;
     };

@@ -36,8 +36,9 @@ use tower_http::cors::{AllowOrigin, CorsLayer};
 use super::descriptors;
 use super::error::ApiError;
 use super::gate::Gate;
+use super::response_budget::ResponseBudget;
 use crate::provider::webchat::{CHANNEL, Grant};
-use crate::provider::{ChatAccess, ContentBody, Link, addressed, bearer};
+use crate::provider::{ChatAccess, ContentBody, Link, addressed, bearer, read_next};
 use crate::store::{OutboxEntry, Store};
 use crate::types::ChatKey;
 
@@ -89,6 +90,7 @@ struct Chat {
     end: End,
     pages: Gate,
     access: ChatAccess,
+    unread: ResponseBudget,
 }
 
 /// Returns the router for `/`, `/chat`, `/webchat/events` and `/webchat/nodes`. Open pages may use
@@ -127,7 +129,15 @@ pub(crate) fn router_with<S: Clone + Send + Sync + 'static>(
     // Only the page's own channel has identities.
     let channel = if access == ChatAccess::Signed { CHANNEL.to_owned() } else { channel };
     let end = End::Listener(stop);
-    routes(Chat { store, channel: channel.into(), nodes: nodes.into(), end, pages, access })
+    routes(Chat {
+        store,
+        channel: channel.into(),
+        nodes: nodes.into(),
+        end,
+        pages,
+        access,
+        unread: ResponseBudget::default(),
+    })
 }
 
 /// As [`router`], for a program that mounts the page: it knows no other node, and its streams end
@@ -138,7 +148,15 @@ pub(super) fn mounted<S: Clone + Send + Sync + 'static>(
     bot: Link,
 ) -> Router<S> {
     let (nodes, end, pages) = (Arc::default(), End::Bot(bot), usual_pages());
-    routes(Chat { store, channel: CHANNEL.into(), nodes, end, pages, access })
+    routes(Chat {
+        store,
+        channel: CHANNEL.into(),
+        nodes,
+        end,
+        pages,
+        access,
+        unread: ResponseBudget::default(),
+    })
 }
 
 fn routes<S: Clone + Send + Sync + 'static>(chat: Chat) -> Router<S> {
@@ -242,7 +260,9 @@ async fn events(
         KeepAlive::new().interval(PING_EVERY).event(Event::default().event("ping").data(SOMETHING));
     let sse = Sse::new(events.take_until(chat.end.comes())).keep_alive(alive);
     // Proxies that gather output would hold replies back.
-    Ok(([("x-accel-buffering", "no")], sse).into_response())
+    let response = ([("x-accel-buffering", "no")], sse).into_response();
+    Ok(response
+        .map(|body| axum::body::Body::from_stream(chat.unread.stream(body.into_data_stream()))))
 }
 
 /// The replies after a number, for ever. Ends where the store cannot be read: the page asks again,
@@ -255,9 +275,9 @@ fn replies(
     stream::unfold((store, chat, after), |(store, chat, after)| async move {
         loop {
             // One at a time: a reply may be large, and who reads slowly holds what was read for it.
-            let next = store.outbox(&chat, after, 1).await.ok()?;
-            match next.first() {
-                Some(entry) => return Some((Ok(event(entry)), (store, chat, entry.number))),
+            let next = read_next(&*store, &chat, after).await.ok()?;
+            match next {
+                Some(entry) => return Some((Ok(event(&entry)), (store, chat, entry.number))),
                 None => store.outbox_beyond(&chat, after).await.ok()?,
             }
         }

@@ -16,6 +16,7 @@
 
 mod access;
 pub(crate) mod files;
+mod list;
 pub(crate) mod mapping;
 pub(crate) mod outward;
 pub(crate) mod post;
@@ -33,8 +34,8 @@ use super::link::Link;
 use super::reply::FILES;
 use super::signature::Secret;
 use super::{
-    Capabilities, Closed, DeliverError, Delivery, FileError, Provider, ProviderError, SendError,
-    SendLease, SentId, Webhook, WebhookRequest, WebhookResponse,
+    BodyStream, Capabilities, Closed, DeliverError, Delivery, FileError, Provider, ProviderError,
+    ReplyList, SendError, SendLease, SentId, Webhook, WebhookRequest, WebhookResponse,
 };
 use crate::content::{Content, File, Platform};
 use crate::store::Store;
@@ -262,6 +263,35 @@ impl Webhook for WebhookProvider {
         link: &Link,
         store: &dyn Store,
     ) -> WebhookResponse {
+        let mut rest = None;
+        let response = self.respond(request, link, store, &mut rest).await;
+        match rest {
+            Some(rest) => list::buffer(response, rest, store).await,
+            None => response,
+        }
+    }
+
+    async fn handle_streaming(
+        &self,
+        request: WebhookRequest,
+        link: &Link,
+        store: &Arc<dyn Store>,
+    ) -> (WebhookResponse, Option<BodyStream>) {
+        let mut rest = None;
+        let response = self.respond(request, link, &**store, &mut rest).await;
+        (response, rest.map(|rest| rest.into_stream(store.clone())))
+    }
+}
+
+impl WebhookProvider {
+    /// Responds to a request. If the response is the first part of a reply list, `rest` receives the remainder.
+    async fn respond(
+        &self,
+        request: WebhookRequest,
+        link: &Link,
+        store: &dyn Store,
+        rest: &mut Option<ReplyList>,
+    ) -> WebhookResponse {
         if let Err(response) = self.authorize(&request) {
             return response;
         }
@@ -279,7 +309,7 @@ impl Webhook for WebhookProvider {
                     _ => answer,
                 }
             }
-            ("GET", "replies") => self.list(&request.query, store).await,
+            ("GET", "replies") => list::begin(&self.id, &request.query, store, rest).await,
             ("GET", path) if path.starts_with(FILES) => {
                 files::file(&path[FILES.len()..], store).await
             }
@@ -300,9 +330,7 @@ impl Webhook for WebhookProvider {
             .at(404),
         }
     }
-}
 
-impl WebhookProvider {
     async fn post(&self, delivery: &Delivery, content: Content) -> Result<SentId, SendError> {
         let Some(to) = &self.reply else { return Ok(SentId::default()) };
         to.post(delivery, content, self.reply_secret.as_ref()).await
@@ -343,30 +371,6 @@ impl WebhookProvider {
             }
             Err(DeliverError::Unavailable { why, retry_after }) => unavailable(why, retry_after),
             Err(error) => unavailable(error.to_string(), Duration::from_secs(1)),
-        }
-    }
-
-    async fn list(&self, query: &str, store: &dyn Store) -> WebhookResponse {
-        let (mut chat, mut participant) = (None, None);
-        for (name, value) in form_pairs(query) {
-            match name.as_str() {
-                "chat" => chat = Some(value),
-                "participant" => participant = Some(value),
-                _ => {}
-            }
-        }
-        let Some(chat) = chat else {
-            return ErrorBody::new("chat_missing", "missing `chat` parameter; use replies?chat=C")
-                .at(400);
-        };
-        if let Err(error) = ChatKey::new(&self.id, &chat).check() {
-            return ErrorBody::new("bad_chat", error.to_string()).at(400);
-        }
-        let keep = LISTED as usize;
-        let found = super::full_replies(store, &self.id, &chat, participant.as_deref(), keep).await;
-        match found {
-            Ok(replies) => post::json(200, &replies),
-            Err(error) => post::unavailable(error.to_string(), Duration::from_secs(1)),
         }
     }
 }

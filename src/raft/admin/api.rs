@@ -26,7 +26,7 @@ use crate::raft::member::{Leader, Member};
 use crate::raft::membership::change::{Applicant, MembershipError};
 use crate::raft::membership::{change, claim, levels, replace};
 use crate::raft::node::Node;
-use crate::raft::node::shared::NodeState;
+use crate::raft::node::shared::{NodeState, Phase};
 use crate::raft::storage::disk_space::bytes_below;
 use crate::raft::transport::peers::TrafficClass;
 use crate::raft::transport::raft_network::chunks;
@@ -215,6 +215,11 @@ async fn join(
     check_name("node name", &request.name)
         .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "bad_name", error.to_string()))?;
     check_address(&request.address)?;
+    if matches!(*inner.phase.borrow(), Phase::Seeking(_)) {
+        // Without this node's own reasons, which quote the applicant's.
+        let status = StatusCode::SERVICE_UNAVAILABLE;
+        return Err(Problem::new(status, "not_serving", Problem::NOT_JOINED.to_owned()).later(500));
+    }
     let wait_ms = request.wait_ms.unwrap_or(0).min(WAIT_MS_MAX);
     let within = PASS_WITHIN + Duration::from_millis(wait_ms);
     let member = match at_leader(&inner, &headers, "/cluster/join", &request, within).await? {

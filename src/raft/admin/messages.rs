@@ -28,6 +28,8 @@ pub struct Problem {
 }
 
 impl Problem {
+    /// The message with which a node that is waiting to join rejects another's request to join.
+    pub(crate) const NOT_JOINED: &str = "that node has not joined a cluster yet";
     /// The code for a node whose data directory is a copy of one that is in use.
     pub(crate) const COPIED: &str = "copied_directory";
     /// The code for a node that asks for an id which it does not have.

@@ -29,7 +29,7 @@ use crate::raft::membership::{claim, claim_outcome, levels};
 use crate::raft::storage::data_dir::{Identity, KnownPeer};
 use crate::raft::transport::peers::TrafficClass;
 use crate::raft::transport::request_error::RequestError;
-use crate::types::NodeId;
+use crate::types::{NodeId, excerpt};
 
 /// Between two rounds of asking.
 const ROUND: Duration = Duration::from_millis(250);
@@ -41,6 +41,10 @@ const SAY_EVERY: u32 = 16;
 const ASK_WITHIN: Duration = Duration::from_secs(2);
 /// How long a join may take on the other side: an entry and a membership change.
 const JOIN_WITHIN: Duration = Duration::from_secs(15);
+
+/// What an operator can do if the peers wait to join, too.
+const LOST_MAJORITY_ADVICE: &str = "; if a majority of the nodes has lost its data, run `botmesh \
+    recover` on a node whose data is intact, or `botmesh restore` with a backup";
 
 /// Checks `--bootstrap-expect`.
 pub(crate) fn check_expected(count: usize, peers: &[String], own: &str) -> Result<(), String> {
@@ -86,11 +90,12 @@ pub(crate) async fn join(
 
 /// Says why it waits, now and then, and waits for the next round.
 async fn wait(inner: &NodeState, what: &str, why: &str, said: &mut u32) {
+    let advice = if why.contains(Problem::NOT_JOINED) { LOST_MAJORITY_ADVICE } else { "" };
     if said.is_multiple_of(SAY_EVERY) {
-        tracing::warn!(name = inner.options.name, "{what}: {why}");
+        tracing::warn!(name = inner.options.name, "{what}: {why}{advice}");
     }
     *said = said.wrapping_add(1);
-    inner.phase.send_replace(Phase::Seeking(format!("{what}: {why}")));
+    inner.phase.send_replace(Phase::Seeking(format!("{what}: {why}{advice}")));
     tokio::time::sleep(ROUND).await;
 }
 
@@ -140,7 +145,10 @@ async fn ask_to_join(
     if status.is_success() {
         return serde_json::from_slice(&body).map_err(|error| error.to_string().into());
     }
-    Err(match serde_json::from_slice::<Problem>(&body) {
+    // An older peer quotes its own peers, and so possibly this node.
+    let problem = serde_json::from_slice::<Problem>(&body);
+    let problem = problem.map(|problem| Problem { message: excerpt(problem.message), ..problem });
+    Err(match problem {
         Ok(problem) if problem.error == Problem::COPIED => NotTaken::Copy(problem.message),
         Ok(problem) if problem.error == Problem::ID_NOT_FREE => NotTaken::Unknown(problem.message),
         Ok(problem) => problem.message.into(),
