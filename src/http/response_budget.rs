@@ -50,15 +50,19 @@ impl Default for ResponseBudget {
 impl ResponseBudget {
     /// Returns the same bytes, which hold their share of the budget until they are dropped.
     pub(crate) fn charge(&self, bytes: Bytes) -> Result<Bytes, ApiError> {
-        let (budget, max) = if bytes.len() <= SMALL_BYTES {
+        Ok(Bytes::from_owner(Charged { _share: self.reserve(bytes.len())?, bytes }))
+    }
+
+    /// Returns a share of the budget for data that is held in another form.
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, ApiError> {
+        let (budget, max) = if bytes <= SMALL_BYTES {
             (&self.small, SMALL_BUDGET)
         } else {
             (&self.large, LARGE_BUDGET)
         };
-        let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        let len = u32::try_from(bytes).unwrap_or(u32::MAX);
         let share = budget.clone().try_acquire_many_owned(len);
-        let full = |_| ApiError::Crowded { what: "bytes of unread responses", max };
-        Ok(Bytes::from_owner(Charged { bytes, _share: share.map_err(full)? }))
+        share.map_err(|_| ApiError::Crowded { what: "bytes of unread responses", max })
     }
 
     /// Returns the same stream, which fails at the first one that exceeds the budget.

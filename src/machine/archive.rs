@@ -1,7 +1,7 @@
 //! The archive: a chat's sent replies and their ids, packed into a few segments on disk (guarantee T3).
 //!
 //! Problem: an outbox has a record per reply, and the key and id of each record stay in memory. The ids cannot be
-//! dropped, because a dead letter may be retried, or a step may run again, long after the chat went idle. Idea: once a
+//! dropped, because a conversation's step may run again long after the chat went idle. Idea: once a
 //! few replies are sent, they move into [`Segment`]s. Only a segment's key stays in memory. Ids and replies are in
 //! separate tables, so checking a new reply for a duplicate reads at most a few kilobytes.
 //!

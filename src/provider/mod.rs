@@ -103,7 +103,7 @@ pub use receipt::{Receipt, ReceiptState};
 pub use reply::{Body, Reply, room};
 pub(crate) use reply::{ContentBody, addressed};
 pub use reply_list::replies;
-pub(crate) use reply_list::{ReplyList, read_next};
+pub(crate) use reply_list::{ReplyList, read_page};
 pub use signature::Secret;
 pub(crate) use signature::{bearer, require_secret};
 

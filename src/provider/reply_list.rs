@@ -16,7 +16,7 @@ use crate::types::ChatKey;
 static READS: Semaphore = Semaphore::const_new(16);
 
 /// Reads the next page of an outbox for a client, waiting if many others do so.
-async fn read_page(
+pub(crate) async fn read_page(
     store: &dyn Store,
     room: &str,
     after: u64,
@@ -27,7 +27,7 @@ async fn read_page(
 }
 
 /// The same for a single entry.
-pub(crate) async fn read_next(
+async fn read_next(
     store: &dyn Store,
     room: &str,
     after: u64,

@@ -121,3 +121,21 @@ async fn t4_nodes_that_all_lost_their_data_log_short_lines_with_advice() {
         .await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t4_a_chat_page_receives_all_archived_replies_in_order() {
+    let cluster = Cluster::start(Options::nodes(1)).await;
+    let (_group, store) = demo_store(&cluster).await;
+    let ops = (0..1_000).map(|number| match reply("ann", number, &"x".repeat(500), 1_000) {
+        Op::Send { send, .. } => Op::Send { chat: "webchat:ann".to_owned(), send },
+        other => other,
+    });
+    store.commit(Authority::Nobody, ops.collect()).await.unwrap();
+    let url = cluster.nodes[0].public_base() + "/webchat/events?chat=ann&after=7";
+    let (mut events, mut received) = (http().get(url).send().await.unwrap(), String::new());
+    while !received.contains("id: 1000\n") {
+        received += str::from_utf8(&events.chunk().await.unwrap().unwrap()).unwrap();
+    }
+    let numbers = received.lines().filter_map(|line| line.strip_prefix("id: ")?.parse().ok());
+    assert!(numbers.eq(8..=1_000_u64));
+}

@@ -38,7 +38,7 @@ use super::error::ApiError;
 use super::gate::Gate;
 use super::response_budget::ResponseBudget;
 use crate::provider::webchat::{CHANNEL, Grant};
-use crate::provider::{ChatAccess, ContentBody, Link, addressed, bearer, read_next};
+use crate::provider::{ChatAccess, ContentBody, Link, addressed, bearer, read_page};
 use crate::store::{OutboxEntry, Store};
 use crate::types::ChatKey;
 
@@ -251,7 +251,7 @@ async fn events(
     let after = resumed.map_or(after, |resumed: u64| resumed.max(after));
     let crowded = ApiError::Crowded { what: "open chat pages", max: chat.pages.max() };
     let place = chat.pages.enter().ok_or(crowded)?;
-    let replies = replies(chat.store, key.to_string(), after);
+    let replies = replies(chat.store, key.to_string(), after, chat.unread.clone());
     let hello = Event::default().event("hello").retry(Duration::from_millis(500)).data(SOMETHING);
     let events = stream::once(async { Ok::<_, Infallible>(hello) }).chain(replies);
     // Taken until the stream is dropped with its connection.
@@ -271,17 +271,26 @@ fn replies(
     store: Arc<dyn Store>,
     chat: String,
     after: u64,
+    unread: ResponseBudget,
 ) -> impl Stream<Item = Result<Event, Infallible>> {
-    stream::unfold((store, chat, after), |(store, chat, after)| async move {
+    let pages = stream::unfold((store, chat, unread, after), |state| async move {
+        let (store, chat, unread, after) = state;
         loop {
-            // One at a time: a reply may be large, and who reads slowly holds what was read for it.
-            let next = read_next(&*store, &chat, after).await.ok()?;
-            match next {
-                Some(entry) => return Some((Ok(event(&entry)), (store, chat, entry.number))),
-                None => store.outbox_beyond(&chat, after).await.ok()?,
-            }
+            let page = read_page(&*store, &chat, after).await.ok()?;
+            let Some(last) = page.last().map(|entry| entry.number) else {
+                store.outbox_beyond(&chat, after).await.ok()?;
+                continue;
+            };
+            // A client that reads slowly holds the page, so the page counts against the budget.
+            let share = unread.reserve(page.iter().map(|entry| entry.body.len()).sum()).ok()?;
+            let events = page.into_iter().map(move |entry| {
+                let _held = &share;
+                Ok(event(&entry))
+            });
+            return Some((stream::iter(events), (store, chat, unread, last)));
         }
-    })
+    });
+    pages.flatten()
 }
 
 fn event(entry: &OutboxEntry) -> Event {
