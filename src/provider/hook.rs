@@ -1,0 +1,93 @@
+//! The interface between a provider's webhook and the HTTP server that mounts it.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+
+use super::link::Link;
+use super::signature::bearer;
+use crate::types::ChatAccess;
+
+/// An HTTP request to a provider's webhook. The body has been read in full, subject to a size
+/// limit.
+#[derive(Debug, Clone)]
+pub struct WebhookRequest {
+    /// The HTTP method, such as `GET` or `POST`.
+    pub method: String,
+    /// The path relative to `/webhooks/{id}`.
+    pub path: String,
+    /// The query string, without `?`.
+    pub query: String,
+    /// The request headers, with lowercase names.
+    pub headers: Vec<(String, String)>,
+    /// The raw body.
+    pub body: bytes::Bytes,
+}
+
+impl WebhookRequest {
+    /// The token of the `Authorization: Bearer` header.
+    pub(crate) fn bearer(&self) -> Option<&str> {
+        let header = self.headers.iter().find(|(name, _)| name == "authorization");
+        header.and_then(|(_, value)| bearer(value))
+    }
+}
+
+/// The HTTP response to a [`WebhookRequest`].
+#[derive(Debug, Clone)]
+pub struct WebhookResponse {
+    /// The HTTP status code.
+    pub status: u16,
+    /// Additional response headers.
+    pub headers: Vec<(String, String)>,
+    /// The response body.
+    pub body: bytes::Bytes,
+}
+
+/// The part of a response body that follows [`WebhookResponse::body`]. After an error, close the
+/// connection so that the client sees an incomplete response.
+pub type BodyStream =
+    futures_util::stream::BoxStream<'static, Result<bytes::Bytes, crate::store::StoreError>>;
+
+/// The handler for a provider's webhook. It does not depend on an HTTP framework, so it can be
+/// mounted in any server.
+#[async_trait]
+pub trait Webhook: Send + Sync + 'static {
+    /// Handles one request. Use `link` to deliver messages to the bot, and `store` to read its
+    /// data.
+    async fn handle(
+        &self,
+        request: WebhookRequest,
+        link: &Link,
+        store: &dyn crate::store::Store,
+    ) -> WebhookResponse;
+
+    /// Handles one request like [`Webhook::handle`], but may return the rest of a long body as a
+    /// stream. Botmesh's routers call this method, and a wrapper should forward it. The default
+    /// calls `handle`.
+    async fn handle_streaming(
+        &self,
+        request: WebhookRequest,
+        link: &Link,
+        store: &Arc<dyn crate::store::Store>,
+    ) -> (WebhookResponse, Option<BodyStream>) {
+        (self.handle(request, link, &**store).await, None)
+    }
+
+    /// Describes what anyone can do here without credentials, and how to prevent it. The text is logged at startup
+    /// if the listener may be reachable from other machines. Defaults to `None`.
+    fn exposure(&self) -> Option<String> {
+        None
+    }
+
+    /// Returns the mode in which the chat page is served, if this is the chat page's webhook.
+    #[doc(hidden)]
+    fn page_access(&self) -> ChatAccess {
+        ChatAccess::Open
+    }
+
+    /// Returns this webhook with the `webhook_replies` setting applied, if the setting applies to it.
+    #[doc(hidden)]
+    fn with_reply_list(&self, _access: ChatAccess) -> Option<Arc<dyn Webhook>> {
+        None
+    }
+}
