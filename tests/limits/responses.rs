@@ -136,6 +136,7 @@ async fn t4_a_chat_page_receives_all_archived_replies_in_order() {
     while !received.contains("id: 1000\n") {
         received += str::from_utf8(&events.chunk().await.unwrap().unwrap()).unwrap();
     }
-    let numbers = received.lines().filter_map(|line| line.strip_prefix("id: ")?.parse().ok());
+    let numbers =
+        received.lines().filter_map(|line| line.strip_prefix("id: ")?.parse::<u64>().ok());
     assert!(numbers.eq(8..=1_000_u64));
 }
