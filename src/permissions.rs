@@ -17,9 +17,35 @@ const FILE_MODE: u32 = 0o600;
 const STICKY: u32 = 0o1000;
 
 /// The entries of a data directory, without a number or `.tmp` at the end. Any other entry is the operator's.
-const DATA_NAMES: &str = "aside- ballast blobs boot console-links copied former identity incoming lock log \
-                          log.marker log.tail origin output.log output.log. peer-boots pid process quarantine \
-                          secret snapshots state state-damaged- state.anew state.old up.lock";
+const DATA_NAMES: &[&str] = &[
+    "aside-",
+    "ballast",
+    "blobs",
+    "boot",
+    "console-links",
+    "copied",
+    "former",
+    "identity",
+    "incoming",
+    "lock",
+    "log",
+    "log.marker",
+    "log.tail",
+    "origin",
+    "output.log",
+    "output.log.",
+    "peer-boots",
+    "pid",
+    "process",
+    "quarantine",
+    "secret",
+    "snapshots",
+    "state",
+    "state-damaged-",
+    "state.anew",
+    "state.old",
+    "up.lock",
+];
 
 /// Opens a file with `options`, and makes it accessible to its owner only.
 pub(crate) fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
@@ -89,7 +115,7 @@ fn restrict_known(root: &Path) -> io::Result<()> {
         let stem = name
             .to_str()
             .map(|name| name.trim_end_matches(".tmp").trim_end_matches(char::is_numeric));
-        if DATA_NAMES.split_whitespace().any(|known| Some(known) == stem) {
+        if stem.is_some_and(|stem| DATA_NAMES.contains(&stem)) {
             result = result.and(restrict_tree(&entry.path()));
         }
     }

@@ -63,6 +63,7 @@ struct Reply {
     id: String,
     chat: String,
     why: String,
+    at_ms: u64,
 }
 
 /// Reads all pages of `GET /bot/dead` into one.
@@ -97,14 +98,22 @@ pub(crate) async fn dead(settings: &Settings, what: &Dead) -> Result<String, Fai
                 given.map_err(|error| Failure::Other(format!("unexpected response: {error}")))?;
             let messages = given.messages.iter().map(|one| {
                 let why = format!("message failed after {} attempts", one.attempts);
-                [one.ticket.to_string(), one.chat.clone(), why]
+                // The time of a message's last attempt is not stored.
+                [one.ticket.to_string(), one.chat.clone(), why, "-".to_owned()]
             });
             let replies = given.replies.iter().map(|one| {
-                [one.id.clone(), one.chat.clone(), format!("reply not delivered: {}", one.why)]
+                let time = jiff::Timestamp::from_second((one.at_ms / 1000).cast_signed());
+                let time = time.map_or("-".to_owned(), |time| time.to_string());
+                [
+                    one.id.clone(),
+                    one.chat.clone(),
+                    format!("reply not delivered: {}", one.why),
+                    time,
+                ]
             });
             return Ok(match given.messages.len() + given.replies.len() {
                 0 => "no dead letters".to_owned(),
-                _ => columns(&["ID", "CHAT", "REASON"], messages.chain(replies)),
+                _ => columns(&["ID", "CHAT", "REASON", "TIME"], messages.chain(replies)),
             });
         }
         Dead::Retry(args) => (args, "retry"),

@@ -47,8 +47,8 @@ pub enum OpenError {
     /// The data is corrupt or lacks entries that this node acknowledged. The node must not vote or
     /// serve requests from it.
     #[error(
-        "{} is quarantined: {why}; the node can rejoin under a new id, and its old data is kept \
-         for inspection",
+        "{} is quarantined: {why}; its data is kept for inspection, and the node can rejoin under a new id \
+         if the rest of its cluster is running; otherwise, restore a backup",
         dir.display()
     )]
     Quarantined {
