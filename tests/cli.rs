@@ -311,7 +311,8 @@ async fn a5_an_order_survives_kill_nine_of_its_node_which_then_rejoins() {
     // The supervisor starts it again: another process, the same member, caught up.
     wait_until("another process of n1", || (up.pid(1) != killed).then_some(()));
     let caught_up = || {
-        let (one, two) = (up.status(1)?, up.status(2)?);
+        // n2 first: lease renewals keep extending the log between the two requests.
+        let (two, one) = (up.status(2)?, up.status(1)?);
         // Asked of n1 itself: followers do not talk to each other while nothing happens.
         (one["node_id"] == 1 && one["applied"].as_u64() >= two["applied"].as_u64()).then_some(())
     };
