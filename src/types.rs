@@ -1,6 +1,6 @@
 //! Identifiers, keys and messages used throughout the crate.
 //!
-//! Fencing tokens, session IDs, tickets and revisions are all integers. Each has a separate type so
+//! Fencing tokens, session ids, tickets and revisions are all integers. Each has a separate type so
 //! that you cannot mix them up. A [`ChatKey`] identifies a chat, and has one canonical string form
 //! that is used in storage and in the HTTP API.
 
@@ -11,7 +11,7 @@ use compact_str::CompactString;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
-/// The ID of a node. The cluster assigns IDs starting at 1 and never reuses them.
+/// The id of a node. The cluster assigns ids starting at 1 and never reuses them.
 pub type NodeId = u64;
 
 /// The maximum length in bytes of a chat key, row key, lock name or leader lease name.
@@ -43,12 +43,12 @@ number! {
     Fence
 }
 number! {
-    /// The ID of one session of a replica. The cluster assigns it when the session opens and never
-    /// reuses it. The HTTP API calls it the session ID.
+    /// The id of one session of a replica. The cluster assigns it when the session opens and never
+    /// reuses it. The HTTP API calls it the session id.
     Incarnation
 }
 number! {
-    /// The ID of a position in a queue. IDs are unique within a namespace and increase in queue
+    /// The id of a position in a queue. ids are unique within a namespace and increase in queue
     /// order.
     TicketId
 }
@@ -150,7 +150,7 @@ impl From<Prefix> for String {
     }
 }
 
-/// Validates a prefix, node name or replica ID: 1 to 64 characters from `A-Z a-z 0-9 . _ -`. `what`
+/// Validates a prefix, node name or replica id: 1 to 64 characters from `A-Z a-z 0-9 . _ -`. `what`
 /// names the value in the error.
 pub fn check_name(what: &'static str, text: &str) -> Result<(), NameError> {
     if text.is_empty() {
@@ -203,11 +203,11 @@ const PART: &AsciiSet = &CONTROLS.add(b':').add(b'%');
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ChatKey {
-    /// The provider's ID, such as `telegram`.
+    /// The provider's id, such as `telegram`.
     pub channel: String,
-    /// The chat's ID on the platform.
+    /// The chat's id on the platform.
     pub chat: String,
-    /// The user's ID in a group chat.
+    /// The user's id in a group chat.
     pub participant: Option<String>,
 }
 
@@ -354,7 +354,7 @@ impl FromStr for ProcessToken {
 pub struct ReplicaId(pub String);
 
 impl ReplicaId {
-    /// Generates an ID from a random UUID.
+    /// Generates an id from a random UUID.
     pub fn random() -> Self {
         Self(crate::env::uuid().to_string())
     }
@@ -370,7 +370,7 @@ impl fmt::Display for ReplicaId {
 #[doc(alias = "Update")]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Message {
-    /// The provider's ID for the message, which is used to detect duplicates.
+    /// The provider's id for the message, which is used to detect duplicates.
     pub id: String,
     /// The chat that the message came from.
     pub chat: ChatKey,
@@ -452,7 +452,7 @@ pub enum ChatAccess {
     /// Anyone who knows a chat's id has access to that chat.
     #[default]
     Open,
-    /// Each request must prove its right to the chat with a signature or token.
+    /// Each request must carry a signature or token that grants access to the chat.
     Signed,
 }
 

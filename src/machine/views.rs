@@ -59,7 +59,7 @@ impl Machine {
             (_, session) => {
                 let line = self.tables.queues.get(&queue).map(|queue| &queue.line);
                 let place = line.and_then(|line| line.position(ticket));
-                let ahead = place.expect("a live ticket stands in its queue") as u64;
+                let ahead = place.expect("a live ticket is in its queue") as u64;
                 TicketState::Waiting { queue, session, ahead }
             }
         }

@@ -73,8 +73,9 @@ pub trait Webhook: Send + Sync + 'static {
         (self.handle(request, link, &**store).await, None)
     }
 
-    /// Describes what anyone can do here without credentials, and how to prevent it. The text is logged at startup
-    /// if the listener may be reachable from other machines. Defaults to `None`.
+    /// Describes what unauthenticated clients can do through this provider, and how to prevent it.
+    /// The text is logged at startup if the listener may be reachable from other machines. Defaults
+    /// to `None`.
     fn exposure(&self) -> Option<String> {
         None
     }

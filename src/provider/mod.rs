@@ -80,7 +80,7 @@ mod link;
 #[cfg(feature = "meta")]
 pub mod meta;
 mod pace;
-#[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "it is the client's that has TLS"))]
+#[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "only the API client supports TLS"))]
 mod reach;
 mod receipt;
 mod reply;
@@ -287,7 +287,7 @@ pub enum DeliverError {
     Invalid {
         /// The message's id.
         id: String,
-        /// The reason why it is invalid.
+        /// The validation error.
         why: String,
     },
     /// This replica has lost the provider's leader lease.
@@ -305,7 +305,7 @@ pub struct Delivered {
     pub duplicate: bool,
 }
 
-/// The reason why [`Provider::run`] returned.
+/// The reason that [`Provider::run`] returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Closed {
@@ -347,8 +347,9 @@ pub trait Provider: Send + Sync + 'static {
     /// change.
     fn capabilities(&self) -> Capabilities;
 
-    /// Checks the provider's settings, such as that no secret is empty. An error states the problem and the fix, and
-    /// makes [`BotBuilder::build`](crate::BotBuilder::build) fail. The default accepts any settings.
+    /// Validates the provider's settings, for example that its secrets are not empty. An error
+    /// states the problem and the fix, and makes [`BotBuilder::build`](crate::BotBuilder::build)
+    /// fail. The default accepts any settings.
     fn validate(&self) -> Result<(), String> {
         Ok(())
     }

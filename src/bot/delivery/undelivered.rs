@@ -61,7 +61,7 @@ impl BotHandle {
     /// Queues an [undelivered](Self::undelivered) reply again, after the chat's other pending
     /// replies.
     ///
-    /// Returns `false` if no undelivered reply has this ID.
+    /// Returns `false` if no undelivered reply has this id.
     #[doc(alias("resend", "retry"))]
     pub async fn redeliver(&self, id: &str) -> Result<bool, PostError> {
         let kept = undelivered_rows::find(&*self.services.store, id).await.map_err(unread)?;
@@ -77,7 +77,7 @@ impl BotHandle {
     }
 
     /// Deletes an [undelivered](Self::undelivered) reply. Returns `false` if no undelivered reply
-    /// has this ID.
+    /// has this id.
     pub async fn drop_undelivered(&self, id: &str) -> Result<bool, PostError> {
         let kept = undelivered_rows::find(&*self.services.store, id).await.map_err(unread)?;
         let Some((row, _)) = kept else {

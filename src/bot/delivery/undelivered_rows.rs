@@ -17,7 +17,7 @@ const PAGE: usize = 32;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Undelivered {
-    /// The reply's ID.
+    /// The reply's id.
     pub id: String,
     /// The destination chat.
     pub chat: ChatKey,

@@ -24,13 +24,13 @@ pub struct ChatStatus {
     /// Whether the chat is handed off to a human.
     #[serde(default)]
     pub with_person: bool,
-    /// The IDs of the replies waiting to be sent, in order.
+    /// The ids of the replies waiting to be sent, in order.
     #[serde(default)]
     pub unsent: Vec<String>,
     /// The tickets of the chat's dead letters.
     #[serde(default)]
     pub dead_letters: Vec<TicketId>,
-    /// The IDs of the replies that could not be delivered.
+    /// The ids of the replies that could not be delivered.
     #[serde(default)]
     pub undelivered: Vec<String>,
 }

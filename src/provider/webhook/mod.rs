@@ -61,7 +61,7 @@ pub const LISTED: u32 = 1000;
 pub struct ReplyUrlError {
     /// The invalid URL, with its credentials and query hidden.
     pub url: String,
-    /// The reason why it is invalid.
+    /// The validation error.
     pub why: String,
 }
 

@@ -96,7 +96,8 @@ impl Snapshots {
                         "moved a corrupt snapshot aside"
                     );
                     let aside = path.with_extension("damaged");
-                    fs::rename(&path, &aside).map_err(OpenError::io(&path, "moving it aside"))?;
+                    fs::rename(&path, &aside)
+                        .map_err(OpenError::io(&path, "moving the data aside"))?;
                 }
             }
         }
