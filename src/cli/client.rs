@@ -73,6 +73,11 @@ impl Client {
         Ok((status, value))
     }
 
+    /// Like [`Client::get`], for a response that takes longer.
+    pub(crate) async fn get_within(&self, path: &str, within: Duration) -> Result<Value, Failure> {
+        self.call(reqwest::Method::GET, path, None, within).await
+    }
+
     /// Asks for something.
     pub(crate) async fn get(&self, path: &str) -> Result<Value, Failure> {
         self.call(reqwest::Method::GET, path, None, ANSWER).await

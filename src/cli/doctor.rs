@@ -6,14 +6,16 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::client::{Client, pretty};
 use super::failure::Failure;
 use super::node_args::CallArgs;
 use super::output::say;
+use super::stored_files;
 use crate::config::{HostPort, Settings};
 use crate::http::descriptors;
+use crate::raft::Status;
 
 /// Synced writes that are timed.
 const WRITES: usize = 32;
@@ -58,7 +60,7 @@ pub(crate) async fn doctor(
         }
     };
     match (client, status) {
-        (Ok(client), Ok((status, _))) => {
+        (Ok(client), Ok((status, json))) => {
             exposed = super::exposure::of_node(&client).await.unwrap_or(exposed);
             found.push(finding(
                 "node",
@@ -79,6 +81,7 @@ pub(crate) async fn doctor(
                 });
                 found.extend(clock(&client, &node.name, &node.address).await);
             }
+            found.extend(replication(&client, &status, &json).await);
         }
         (_, Err(why)) => {
             found.push(finding(
@@ -99,6 +102,37 @@ pub(crate) async fn doctor(
     }
     say(shown.trim_end());
     Err(Failure::Other(format!("{bad} of {} checks failed", found.len())))
+}
+
+/// Checks that the members accept entries and hold the stored files.
+async fn replication(client: &Client, status: &Status, json: &Value) -> Vec<Finding> {
+    let impaired = json["impaired"].as_array().into_iter().flatten();
+    let impaired = impaired.filter(|one| one["reason"] != "missing_files");
+    let impaired = impaired.filter_map(|one| one["message"].as_str());
+    let mut found: Vec<_> = impaired.map(|why| finding("peer", Verdict::Bad, why)).collect();
+    let report = match stored_files::check(client, status, json).await {
+        Ok(Some(report)) => report,
+        Ok(None) => return found,
+        Err(why) => {
+            found.push(finding(
+                "files",
+                Verdict::Poor,
+                format!("cannot check stored files: {why}"),
+            ));
+            return found;
+        }
+    };
+    let before = found.len();
+    found.extend(stored_files::lost(&report).map(|lost| finding("files", Verdict::Bad, lost)));
+    for node in status.nodes.iter().filter(|node| node.reachable) {
+        let shortfall = report.shortfall(node.id).map(|what| format!("{} {what}", node.name));
+        found.extend(shortfall.map(|text| finding("files", Verdict::Poor, text)));
+    }
+    if found.len() == before {
+        let text = format!("every reachable node holds all {} stored files", report.own.referenced);
+        found.push(finding("files", Verdict::Good, text));
+    }
+    found
 }
 
 fn as_text(found: &[Finding]) -> String {

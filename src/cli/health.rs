@@ -38,12 +38,8 @@ impl Health {
 
 impl Probe for Health {
     fn ready(&self) -> Result<(), String> {
-        let node = self.node.readiness();
-        if !node.quorum {
-            return Err("no contact with a leader that has a quorum".to_owned());
-        }
-        if !node.caught_up {
-            return Err("the node is catching up with the cluster".to_owned());
+        if let Some(why) = self.node.unready_reason() {
+            return Err(why);
         }
         if !self.bot_ready.load(Ordering::Acquire) {
             return Err("the bot has no session yet".to_owned());
@@ -55,11 +51,21 @@ impl Probe for Health {
     }
 
     fn remark(&self) -> Option<String> {
-        self.node.status().stands()
+        let report = self.node.report();
+        let separator =
+            if report.status.nodes.iter().any(|node| node.gone_s.is_some()) { ", " } else { ": " };
+        let impaired: Vec<&str> = report.impaired.iter().map(|one| one.message.as_str()).collect();
+        let tolerates = report.status.stands()?;
+        Some(if impaired.is_empty() {
+            tolerates
+        } else {
+            tolerates + separator + &impaired.join(", ")
+        })
     }
 
     fn measure(&self, text: &mut Text) {
-        let status = self.node.status();
+        let report = self.node.report();
+        let status = &report.status;
         text.gauge("botmesh_raft_term", "Current Raft term", status.term);
         text.gauge("botmesh_raft_applied", "Index of the last applied log entry", status.applied);
         text.gauge(
@@ -75,6 +81,30 @@ impl Probe for Health {
         let help =
             "Voters that can fail before the cluster loses its quorum; 0 if there is no leader";
         text.gauge("botmesh_failure_tolerance", help, status.failure_tolerance.unwrap_or(0));
+        let help = "1 if there is a leader and a majority of the voters accepts its entries";
+        text.gauge("botmesh_can_commit", help, u64::from(report.can_commit));
+        if let Some(free) = report.disk_free_bytes {
+            text.gauge("botmesh_disk_free_bytes", "Free space on the data directory's disk", free);
+        }
+        let (files, (repaired, damaged)) = (report.files.own, self.node.file_repairs());
+        text.gauge(
+            "botmesh_files_referenced",
+            "Stored files that the cluster needs",
+            files.referenced,
+        );
+        let help = "Stored files that this node lacks and another may hold";
+        text.gauge("botmesh_files_missing", help, files.missing);
+        text.gauge("botmesh_files_lost", "Stored files that no node holds", files.lost);
+        text.counter(
+            "botmesh_files_repaired_total",
+            "Stored files fetched from other nodes",
+            repaired,
+        );
+        text.counter(
+            "botmesh_files_damaged_total",
+            "Stored files found corrupt on this node",
+            damaged,
+        );
         let waiting = self.node.commands_waiting() as u64;
         text.gauge("botmesh_commands_waiting", "Commands waiting to be batched", waiting);
         let (scrubs, faults) = self.node.scrubbed();

@@ -42,6 +42,7 @@ pub(crate) mod public_routes;
 pub(crate) mod run;
 pub(crate) mod secret;
 pub(crate) mod status;
+pub(crate) mod stored_files;
 pub(crate) mod supervise;
 pub(crate) mod up;
 

@@ -12,6 +12,7 @@ use super::failure::Failure;
 use super::node_args::CallArgs;
 use super::output::{clear_screen, escape_line, program, say};
 use super::status::{describe, table};
+use super::stored_files;
 use crate::bot::ChatStatus;
 use crate::config::Settings;
 
@@ -219,14 +220,18 @@ pub(crate) async fn can_stop(settings: &Settings, args: &CanStopArgs) -> Result<
     })?;
     let until = tokio::time::Instant::now() + wait.unwrap_or_default();
     let looks = async || {
-        let (status, _) = client.status().await?;
+        let (status, json) = client.status().await?;
         let none = || Failure::Refused(format!("{} has not joined a cluster yet", status.name));
         let id = match &args.node {
             Some(node) => find(&status, node)?,
             None => status.node_id.ok_or_else(none)?,
         };
         let refused = |why| Failure::Refused(format!("node {id} cannot be stopped safely: {why}"));
-        status.goes_on_without(id).map(|()| id).map_err(refused)
+        status.goes_on_without(id).map_err(refused)?;
+        if let Some(files) = stored_files::check(&client, &status, &json).await? {
+            files.allows_stop(&status, id).map_err(refused)?;
+        }
+        Ok(id)
     };
     loop {
         match looks().await {

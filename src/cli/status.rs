@@ -12,6 +12,7 @@ use super::client::{Client, columns, pretty};
 use super::failure::Failure;
 use super::frame::Program;
 use super::node_args::CallArgs;
+use super::stored_files;
 use crate::config::{HostPort, Settings};
 use crate::raft::{NodeStatus, Role, Status};
 use crate::types::NodeId;
@@ -44,7 +45,10 @@ pub(crate) fn router(program: &Program, witness: bool) -> Router {
 pub(crate) async fn show(settings: &Settings, args: &CallArgs) -> Result<String, Failure> {
     let client = Client::new(settings)?;
     let (status, value) = client.status().await?;
-    Ok(if args.json { pretty(&value) } else { table(&status, &describe(&client, &status).await) })
+    if args.json {
+        return Ok(pretty(&value));
+    }
+    Ok(table(&status, &describe(&client, &status).await) + &stored_files::status_lines(&value))
 }
 
 /// Requests the description of each reachable node. Older versions and embedded nodes have none.

@@ -102,6 +102,17 @@ pub trait Blobs: Send + Sync {
     /// Lets go of what is not among these, and fetches what of these this node lacks. `named` has all names
     /// that were committed when it was made.
     async fn tend(&self, prefix: &Prefix, named: &BTreeSet<BlobId>) -> Result<(), BlobError>;
+
+    /// Returns `true` if an intact copy of the file is known to exist, so that it need not be stored again.
+    async fn holds(&self, _prefix: &Prefix, _id: BlobId) -> bool {
+        false
+    }
+
+    /// Repairs and collects files according to the cluster's own state. Returns `false` if the implementation cannot
+    /// do that and needs [`Blobs::tend`].
+    async fn maintain(&self) -> Result<bool, BlobError> {
+        Ok(false)
+    }
 }
 
 /// Files in this process's memory.
@@ -120,9 +131,10 @@ impl MemoryBlobs {
         self.kept.lock().get(&(prefix.clone(), id)).map(|(bytes, _)| bytes.clone())
     }
 
-    pub(crate) fn tend(&self, prefix: &Prefix, named: &BTreeSet<BlobId>, now: BootInstant) {
-        self.kept.lock().retain(|(of, id), (_, since)| {
-            of != prefix || named.contains(id) || now - *since < UNNAMED_FOR
+    /// Removes the old files for which `is_needed` returns `false`.
+    pub(crate) fn retain(&self, is_needed: impl Fn(&Prefix, BlobId) -> bool, now: BootInstant) {
+        self.kept.lock().retain(|(prefix, id), (_, since)| {
+            is_needed(prefix, *id) || now - *since < UNNAMED_FOR
         });
     }
 }

@@ -22,6 +22,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::blobs::{BlobError, BlobId, Blobs, MemoryBlobs};
+use super::file_records::{self, FileKey};
 use super::{Deadlines, ExecuteError, Group, Unavailable, Wakeups};
 use crate::clock::{BootInstant, Clock, SystemClock};
 use crate::machine::{Batch, BatchReply, ClientId, Command, Effect, LEVEL, Limits, Machine, Reply};
@@ -261,8 +262,22 @@ impl Blobs for MemoryHub {
     }
 
     async fn tend(&self, prefix: &Prefix, named: &BTreeSet<BlobId>) -> Result<(), BlobError> {
-        self.inner.blobs.tend(prefix, named, self.inner.clock.now());
+        let is_needed = |of: &Prefix, id| of != prefix || named.contains(&id);
+        self.inner.blobs.retain(is_needed, self.inner.clock.now());
         Ok(())
+    }
+
+    async fn holds(&self, prefix: &Prefix, id: BlobId) -> bool {
+        self.inner.blobs.load(prefix, id).is_some()
+    }
+
+    async fn maintain(&self) -> Result<bool, BlobError> {
+        file_records::collect(self, &file_records::current(self).await?, Vec::new()).await?;
+        let records = file_records::current(self).await?;
+        let needed: BTreeSet<FileKey> = records.into_iter().map(|record| record.key).collect();
+        let is_needed = |prefix: &Prefix, id| needed.contains(&FileKey::new(prefix, id));
+        self.inner.blobs.retain(is_needed, self.inner.clock.now());
+        Ok(true)
     }
 }
 

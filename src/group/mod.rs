@@ -10,6 +10,7 @@
 
 mod blobs;
 mod deadlines;
+pub(crate) mod file_records;
 mod memory;
 mod reads;
 mod wakeups;

@@ -195,7 +195,9 @@ impl Drains {
         if drained && self.node.leads() {
             waits_for.push("a new leader".to_owned());
         }
-        if drained && let Err(why) = status.goes_on_without(own) {
+        let is_dispensable =
+            || status.goes_on_without(own).and_then(|()| self.node.files_allow_stop(status, own));
+        if drained && let Err(why) = is_dispensable() {
             waits_for.push(format!("the other nodes: {why}"));
         }
         let (name, may_stop) = (status.name.clone(), drained && waits_for.is_empty());

@@ -34,6 +34,9 @@ pub(crate) const LEVEL_CHAT_IDS: u32 = 6;
 /// From this level on, a replica can give a message to another, or up.
 pub(crate) const LEVEL_REASSIGN: u32 = 7;
 
+/// From this level on, every node repairs and collects its stored files without a bot.
+pub(crate) const LEVEL_FILE_REPAIR: u32 = 9;
+
 /// From this level on, the state says which replies may have gone out already.
 pub(crate) const LEVEL_DOUBTS: u32 = 8;
 

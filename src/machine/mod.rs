@@ -22,6 +22,7 @@
 //! | `unsent` | replies that wait, and which of them may have gone out |
 //! | `archive`, `segment` | sent replies and their ids, packed on disk |
 //! | `rekey` | a chat's key that changes |
+//! | `files` | the rows of stored files |
 //! | `views` | the reading side |
 //! | `table`, `shard`, `tables`, `index`, `digest_set` | how the state is kept |
 //! | `prefetch` | what a batch is going to look up, brought into the cache before |
@@ -41,6 +42,7 @@ pub(crate) mod digest;
 pub(crate) mod digest_set;
 pub(crate) mod encoding;
 pub(crate) mod facts;
+pub(crate) mod files;
 pub(crate) mod idle;
 pub(crate) mod index;
 pub(crate) mod interruptions;

@@ -31,7 +31,7 @@ const BLOCK_BYTES: usize = if cfg!(test) { 256 } else { 64 << 10 };
 /// A state held still: cheap to take (shared shards), independent of later applies.
 #[derive(Debug, Clone)]
 pub struct Frozen {
-    tables: FrozenTables,
+    pub(super) tables: FrozenTables,
 }
 
 /// What changed since the last save point, held still.

@@ -10,7 +10,8 @@ use reqwest::{RequestBuilder, Response, StatusCode};
 
 use super::{RemoteGroup, wire};
 use crate::env;
-use crate::group::{BLOB_BYTES_MAX, BlobError, BlobId, Blobs};
+use crate::group::{BLOB_BYTES_MAX, BlobError, BlobId, Blobs, Group};
+use crate::machine::levels::LEVEL_FILE_REPAIR;
 use crate::tls::client::{Error, requests};
 use crate::types::Prefix;
 
@@ -75,7 +76,17 @@ impl Blobs for RemoteGroup {
         }
     }
 
-    /// Cleans up files on every node, because no local bot does so for a node's directory.
+    async fn holds(&self, prefix: &Prefix, id: BlobId) -> bool {
+        let Ok(node) = self.node() else { return false };
+        let response = self.send(requests().head(url(&node, &format!("{prefix}/{id}")))).await;
+        response.is_ok_and(|response| response.status().is_success())
+    }
+
+    async fn maintain(&self) -> Result<bool, BlobError> {
+        Ok(self.command_level() >= LEVEL_FILE_REPAIR)
+    }
+
+    /// Nodes that run an earlier version repair and collect files only when a bot sends them this list.
     async fn tend(&self, prefix: &Prefix, named: &BTreeSet<BlobId>) -> Result<(), BlobError> {
         let names: Vec<String> = named.iter().map(ToString::to_string).collect();
         let names = Bytes::from(names.join("\n"));

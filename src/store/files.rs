@@ -1,7 +1,7 @@
-//! Files beside the rows: each has a row that says until when it is kept.
+//! Stores and loads files. Each has a row, its [record](crate::group::file_records).
 //!
-//! The row is written after a majority has the bytes, and before anything names them. A file that is said
-//! again while its row has long to live costs no write at all.
+//! The record is written after a majority has the bytes, and before anything refers to them. Storing a file again
+//! costs no write if its record is recent and the node has an intact copy.
 
 use std::collections::BTreeSet;
 
@@ -9,16 +9,12 @@ use bytes::Bytes;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::group::GroupStore;
-use super::{
-    Authority, CommitError, Consistency, Expect, FILE_DAYS, FILES, Feature, Op, Store, StoreError,
-};
+use super::{Authority, CommitError, Consistency, Expect, FILES, Feature, Op, Store, StoreError};
+use crate::group::file_records::{LIFETIME_MS, RENEW_AFTER_MS, recorded_size, written_ms};
 use crate::group::{BLOB_BYTES_MAX, BlobId, Blobs};
+use crate::machine::files::FILE_ROWS as ROWS;
 use crate::types::{RowKey, Table};
 
-/// How long a file is kept.
-const KEPT_MS: u64 = FILE_DAYS * 24 * 3_600_000;
-/// What the keys of their rows begin with.
-const ROWS: &str = "botmesh.file/";
 /// What a group says that is being upgraded.
 const OLD_MEMBERS: &str = "files until all nodes are upgraded; finish the upgrade";
 /// Rows read at once.
@@ -78,11 +74,12 @@ pub(crate) async fn keep(store: &GroupStore, bytes: Bytes) -> Result<BlobId, Com
     let id = id.map_err(|error| unavailable(error.to_string()))?;
     let known = store.read(&row(id), Consistency::Local).await;
     let known = known.map_err(|error| unavailable(error.to_string()))?;
-    let ends = known.and_then(|row| row.expires_ms).unwrap_or_default();
-    if ends > store.now_ms() + KEPT_MS / 2 {
+    let written = known.and_then(|row| written_ms(row.expires_ms));
+    let is_recent = written.is_some_and(|at| at + RENEW_AFTER_MS > store.now_ms());
+    let blobs = blobs(store).ok_or(CommitError::Unsupported { what: FILES })?;
+    if is_recent && blobs.holds(store.prefix(), id).await {
         return Ok(id);
     }
-    let blobs = blobs(store).ok_or(CommitError::Unsupported { what: FILES })?;
     if !store.supports(Feature::Entering) {
         // Older members know nothing of files.
         return Err(CommitError::Unsupported { what: OLD_MEMBERS });
@@ -91,17 +88,20 @@ pub(crate) async fn keep(store: &GroupStore, bytes: Bytes) -> Result<BlobId, Com
     let kept = blobs.keep(store.prefix(), id, bytes).await;
     kept.map_err(|error| unavailable(error.to_string()))?;
     let expect = Expect::Any;
-    let put = Op::Put { row: row(id), value: size, expect, ttl_ms: Some(KEPT_MS) };
+    let put = Op::Put { row: row(id), value: size, expect, ttl_ms: Some(LIFETIME_MS) };
     store.commit(Authority::Nobody, vec![put]).await?;
     Ok(id)
 }
 
 pub(crate) async fn load(store: &GroupStore, id: BlobId) -> Result<Option<Bytes>, StoreError> {
     let blobs = blobs(store).ok_or(StoreError::Unsupported { what: FILES })?;
-    // Whoever has a file's name has applied the row that was written before.
-    let Some(row) = store.read(&row(id), Consistency::Local).await? else { return Ok(None) };
-    let size = std::str::from_utf8(&row.value).ok().and_then(|size| size.parse().ok());
-    let room = file_room(size.unwrap_or(BLOB_BYTES_MAX as u64)).await;
+    let record = match store.read(&row(id), Consistency::Local).await? {
+        // The caller may have the digest from a node that is further ahead.
+        None => store.read(&row(id), Consistency::Linearizable).await?,
+        found => found,
+    };
+    let Some(record) = record else { return Ok(None) };
+    let room = file_room(recorded_size(&record.value)).await;
     let found = blobs.load(store.prefix(), id).await;
     let found = found.map_err(|error| StoreError::Unavailable { why: error.to_string() })?;
     Ok(found.map(|bytes| room.hold(bytes)))
@@ -109,6 +109,9 @@ pub(crate) async fn load(store: &GroupStore, id: BlobId) -> Result<Option<Bytes>
 
 pub(crate) async fn tend(store: &GroupStore) -> Result<(), StoreError> {
     let blobs = blobs(store).ok_or(StoreError::Unsupported { what: FILES })?;
+    if blobs.maintain().await.map_err(|error| StoreError::Unavailable { why: error.to_string() })? {
+        return Ok(());
+    }
     let (mut named, mut after) = (BTreeSet::new(), ROWS.to_owned());
     loop {
         // Linearizable: what was named before this is among them.

@@ -34,15 +34,13 @@ pub(crate) use group::user_key;
 pub use group::{GroupStore, RaftStore, RemoteStore};
 pub use memory::MemoryStore;
 
+pub use crate::group::file_records::FILE_DAYS;
 pub use crate::group::{BLOB_BYTES_MAX, BlobId};
 pub use crate::machine::{
     Admit, DeadLetter, Expect, JournalRecord, OutboxEntry, Outgoing, Row, TaskView as Task,
     UnsentReplies,
 };
 pub use crate::types::{RowKey, Table};
-
-/// The number of days for which a stored file is retained.
-pub const FILE_DAYS: u64 = 30;
 
 /// What a store without files says.
 const FILES: &str = "files; send a URL instead";
@@ -500,20 +498,20 @@ pub trait Store: Send + Sync + 'static {
 
     /// Stores a file and returns its ID, which is a hash of its contents.
     ///
-    /// On success, a majority of the nodes have the file. It is retained for up to [`FILE_DAYS`]
-    /// days, and storing it again extends that time. The default implementation returns
-    /// `Unsupported`.
+    /// On success, a majority of the nodes have the file. It is retained for [`FILE_DAYS`] days
+    /// after it was last stored, and then for as long as any stored value contains its id in
+    /// hexadecimal. The default implementation returns `Unsupported`.
     async fn keep_file(&self, _bytes: Bytes) -> Result<BlobId, CommitError> {
         Err(CommitError::Unsupported { what: FILES })
     }
 
-    /// Loads a stored file. Returns `None` if the file has expired.
+    /// Loads a stored file. Returns `None` if the file has expired or is lost.
     async fn file(&self, _id: BlobId) -> Result<Option<Bytes>, StoreError> {
         Err(StoreError::Unsupported { what: FILES })
     }
 
     /// Deletes expired files and fetches the files that this node is missing. A running bot calls
-    /// this periodically.
+    /// this periodically, and a node also does it by itself.
     async fn tend_files(&self) -> Result<(), StoreError> {
         Err(StoreError::Unsupported { what: FILES })
     }

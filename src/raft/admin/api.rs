@@ -20,8 +20,11 @@ use super::messages::{
     DeathAnswer, DeathReport, JoinAnswer, JoinRequest, LeaveAnswer, LeaveRequest, Problem,
     ReplaceAnswer, ReplaceRequest, SnapshotAnswer, YieldAnswer, YieldRequest,
 };
-use super::status::Status;
+use super::report::StatusReport;
+use super::status::{ASK, NodeStatus};
+use crate::machine::Machine;
 use crate::raft::backup::write as write_backup;
+use crate::raft::blobs::report::FileReport;
 use crate::raft::member::{Leader, Member};
 use crate::raft::membership::change::{Applicant, MembershipError};
 use crate::raft::membership::{change, claim, levels, replace};
@@ -44,6 +47,8 @@ const PASS_WITHIN: Duration = Duration::from_secs(20);
 const DECLARE_WITHIN: Duration = Duration::from_secs(2);
 /// How long a backup waits until the node has all that the group has acknowledged.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(60);
+/// How long a leave waits until the other members hold the stored files.
+const FILES_WITHIN: Duration = Duration::from_secs(8);
 /// The longest a join is waited for.
 const WAIT_MS_MAX: u64 = 10 * 60_000;
 
@@ -51,6 +56,7 @@ const WAIT_MS_MAX: u64 = 10 * 60_000;
 pub(crate) fn routes() -> Router<Arc<NodeState>> {
     Router::new()
         .route("/cluster/status", get(status))
+        .route("/cluster/files", get(files))
         .route("/cluster/join", post(join))
         .route("/cluster/leave", post(leave))
         .route("/cluster/replace", post(replace_dead))
@@ -61,8 +67,45 @@ pub(crate) fn routes() -> Router<Arc<NodeState>> {
         .layer(DefaultBodyLimit::max(64 << 10))
 }
 
-pub(crate) async fn status(State(inner): State<Arc<NodeState>>) -> (HeaderMap, Json<Status>) {
-    (claim::header(&inner), Json(inner.status_probed().await))
+pub(crate) async fn status(State(inner): State<Arc<NodeState>>) -> (HeaderMap, Json<StatusReport>) {
+    (claim::header(&inner), Json(inner.report(inner.status_probed().await)))
+}
+
+/// Has every member check its stored files, and reports the result.
+async fn files(State(inner): State<Arc<NodeState>>) -> Result<Json<FileReport>, Problem> {
+    inner.member()?;
+    Ok(Json(inner.checked_files(&inner.status_probed().await).await))
+}
+
+/// Waits until the other members hold the files of a node that is about to leave.
+async fn wait_for_files(
+    inner: &Arc<NodeState>,
+    member: &Member,
+    id: NodeId,
+) -> Result<(), Problem> {
+    if member.state.read(Machine::file_rows).iter().next().is_none() {
+        return Ok(());
+    }
+    let mut why = "the other nodes are still checking their stored files".to_owned();
+    let replicated = async {
+        loop {
+            let status = inner.status_probed().await;
+            // Nothing can be fetched from a node that is down, and removing it must remain possible.
+            let responds = |node: &NodeStatus| node.reachable || member.peers.heard_within(id, ASK);
+            if !status.nodes.iter().any(|node| node.id == id && responds(node)) {
+                return;
+            }
+            match inner.checked_files(&status).await.allows_leave(&status, id) {
+                Ok(()) => return,
+                Err(shortfall) => why = shortfall,
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(FILES_WITHIN, replicated).await.map_err(|_| {
+        let why = format!("node {id} cannot leave yet: {why}; retry the request");
+        Problem::new(StatusCode::CONFLICT, "files_not_replicated", why).later(1000)
+    })
 }
 
 /// A copy of the whole group as this node has it, written to its disk first.
@@ -298,6 +341,7 @@ async fn leave(
         Turn::Done(answer) => return Ok(Json(answer)),
     };
     let id = request.node_id;
+    wait_for_files(&inner, &member, id).await?;
     if id == member.id() {
         // A leader that leaves hands over first; the one that leads then lets it go.
         if member.membership().membership().voter_ids().count() == 1 {

@@ -1,5 +1,8 @@
 //! Fills in the status that a node gives of itself and its group.
 
+use std::sync::atomic::Ordering;
+
+use super::report::StatusReport;
 use super::status::{ASK, LeadStatus, NodeStatus, SessionStatus, Status, TurnCounts};
 use crate::machine::{Machine, SessionKind};
 use crate::raft::member::{Leader, Member};
@@ -101,6 +104,40 @@ impl NodeState {
 }
 
 impl Node {
+    /// Returns the status with the fields that only its JSON form has.
+    pub(crate) fn report(&self) -> StatusReport {
+        self.inner.report(self.status())
+    }
+
+    /// Explains why the node is not ready, or returns `None` if it is.
+    pub(crate) fn unready_reason(&self) -> Option<String> {
+        let member = self.inner.member().ok();
+        let Some(member) = member.filter(|member| {
+            member.leader() != Leader::Nobody || member.lasting_reason().is_some()
+        }) else {
+            return Some("no contact with a leader that has a quorum".to_owned());
+        };
+        if let Some(why) =
+            self.inner.write_obstacle().or_else(|| member.peers.doubt().map(str::to_owned))
+        {
+            return Some(why);
+        }
+        if !member.caught_up() {
+            return Some("the node is catching up with the cluster".to_owned());
+        }
+        self.inner.file_obstacle()
+    }
+
+    /// Checks that the other voters hold the stored files, according to their last reports.
+    pub(crate) fn files_allow_stop(&self, status: &Status, id: NodeId) -> Result<(), String> {
+        self.inner.known_files(status).allows_stop(status, id)
+    }
+
+    /// Returns how many stored files this process has fetched from other nodes, and how many it found corrupt.
+    pub(crate) fn file_repairs(&self) -> (u64, u64) {
+        (self.inner.file_ledger.repaired.load(Ordering::Relaxed), self.inner.blobs.damaged())
+    }
+
     /// As [`Node::status`], with a question to every other member.
     pub(crate) async fn status_probed(&self) -> Status {
         self.inner.status_probed().await

@@ -94,7 +94,7 @@ impl From<MembershipError> for Problem {
             MembershipError::Alive { .. } => conflict("node_alive"),
             MembershipError::NoNewcomer { .. } => conflict("no_newcomer"),
             MembershipError::SeveralNewcomers { .. } => conflict("several_newcomers"),
-            MembershipError::NotCaughtUp { .. } => {
+            MembershipError::NotCaughtUp { .. } | MembershipError::FetchingFiles { .. } => {
                 Self::new(StatusCode::CONFLICT, "not_caught_up", message).later(200)
             }
             MembershipError::Full => conflict("group_full"),

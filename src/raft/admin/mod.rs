@@ -4,4 +4,5 @@ pub(crate) mod api;
 pub(crate) mod death_report;
 pub(crate) mod describe;
 pub(crate) mod messages;
+pub(crate) mod report;
 pub(crate) mod status;

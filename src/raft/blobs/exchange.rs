@@ -11,10 +11,11 @@ use uuid::Uuid;
 
 use super::files::on_disk;
 use crate::env;
+use crate::group::file_records::FileKey;
 use crate::group::{BLOB_BYTES_MAX, BlobError, BlobId};
 use crate::raft::member::Member;
 use crate::raft::node::shared::NodeState;
-use crate::raft::transport::peers::TrafficClass;
+use crate::raft::transport::peers::{CallError, REACHABLE, TrafficClass};
 use crate::raft::transport::rpc::{RpcRequest, RpcResult, answer, failed};
 use crate::raft::transport::wire::Refusal;
 use crate::types::{NodeId, Prefix};
@@ -63,16 +64,53 @@ pub(crate) enum BlobAnswer {
     },
 }
 
+/// Why a request to a member failed.
+#[derive(Debug)]
+pub(super) enum PeerError {
+    /// The member is down or partitioned.
+    Unreachable(BlobError),
+    /// The member is up, so a retry may succeed.
+    Failed(BlobError),
+}
+
+impl From<BlobError> for PeerError {
+    fn from(error: BlobError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<PeerError> for BlobError {
+    fn from((PeerError::Unreachable(error) | PeerError::Failed(error)): PeerError) -> Self {
+        error
+    }
+}
+
 async fn ask(
     member: &Member,
     peer: NodeId,
     question: &BlobQuestion,
-) -> Result<BlobAnswer, BlobError> {
+) -> Result<BlobAnswer, PeerError> {
     let unknown = || BlobError::new(format!("the address of node {peer} is unknown"));
     let address = member.address_of(peer).ok_or_else(unknown)?;
     let asked =
         member.peers.call(TrafficClass::Snapshot, (peer, &address), PATH, question, PIECE_WITHIN);
-    asked.await.map_err(BlobError::new)
+    asked.await.or_else(|error| match error {
+        // Another node has taken over the address, so the member's disk is gone.
+        CallError::Refused { refusal: Refusal::WrongNode { .. }, .. } => Ok(BlobAnswer::No),
+        _ if error.not_executed() || !member.peers.heard_within(peer, PIECE_WITHIN + REACHABLE) => {
+            Err(PeerError::Unreachable(BlobError::new(error)))
+        }
+        _ => Err(PeerError::Failed(BlobError::new(error))),
+    })
+}
+
+/// Asks whether a member holds a file.
+pub(super) async fn has(member: &Member, peer: NodeId, key: &FileKey) -> Result<bool, BlobError> {
+    match ask(member, peer, &BlobQuestion::Has { prefix: key.prefix.clone(), id: key.id }).await? {
+        BlobAnswer::Yes => Ok(true),
+        BlobAnswer::No => Ok(false),
+        _ => Err(odd(peer)),
+    }
 }
 
 fn odd(peer: NodeId) -> BlobError {
@@ -83,16 +121,15 @@ fn odd(peer: NodeId) -> BlobError {
 pub(crate) async fn send(
     member: &Member,
     peer: NodeId,
-    (prefix, id): (&Prefix, BlobId),
+    key: &FileKey,
     bytes: &[u8],
 ) -> Result<(), BlobError> {
-    match ask(member, peer, &BlobQuestion::Has { prefix: prefix.clone(), id }).await? {
-        BlobAnswer::Yes => return Ok(()),
-        BlobAnswer::No => {}
-        _ => return Err(odd(peer)),
+    if has(member, peer, key).await? {
+        return Ok(());
     }
-    let upload = env::uuid();
-    for (n, piece) in bytes.chunks(PIECE).enumerate() {
+    let (upload, prefix, id) = (env::uuid(), &key.prefix, key.id);
+    // An empty file is one empty piece.
+    for (n, piece) in bytes.chunks(PIECE).chain(bytes.is_empty().then_some(bytes)).enumerate() {
         let question = BlobQuestion::Take {
             prefix: prefix.clone(),
             id,
@@ -112,12 +149,13 @@ pub(crate) async fn send(
     Ok(())
 }
 
-/// Gets a file from a member; `None` where it has none of that name.
-pub(crate) async fn fetch(
+/// Downloads a file from a member. Returns `None` if the member has no intact copy.
+pub(super) async fn fetch(
     member: &Member,
     peer: NodeId,
-    (prefix, id): (&Prefix, BlobId),
-) -> Result<Option<Vec<u8>>, BlobError> {
+    key: &FileKey,
+) -> Result<Option<Vec<u8>>, PeerError> {
+    let (prefix, id) = (&key.prefix, key.id);
     let mut found = Vec::new();
     loop {
         let offset = found.len() as u64;
@@ -127,19 +165,20 @@ pub(crate) async fn fetch(
             BlobAnswer::Piece { bytes, piece } if bytes <= BLOB_BYTES_MAX as u64 => {
                 let is_last = offset + piece.len() as u64 >= bytes;
                 if piece.is_empty() && !is_last {
-                    return Err(odd(peer));
+                    return Err(odd(peer).into());
                 }
                 found.extend_from_slice(&piece);
                 if is_last {
                     break;
                 }
             }
-            _ => return Err(odd(peer)),
+            BlobAnswer::Piece { .. } => return Ok(None),
+            _ => return Err(odd(peer).into()),
         }
     }
-    let whole = env::off_thread(move || (BlobId::of(&found) == id).then_some(found)).await;
-    let damaged = || BlobError::new(format!("the copy of the file on node {peer} is corrupt"));
-    whole.map_err(BlobError::new)?.map(Some).ok_or_else(damaged)
+    // An earlier version sends its copy without verifying it.
+    let intact = env::off_thread(move || (BlobId::of(&found) == id).then_some(found)).await;
+    Ok(intact.map_err(BlobError::new)?)
 }
 
 /// The receiving end.
@@ -150,7 +189,8 @@ pub(crate) async fn blob(State(inner): State<Arc<NodeState>>, body: Body) -> Rpc
     let files = inner.blobs.clone();
     let said = match question {
         BlobQuestion::Has { prefix, id } => {
-            let has = on_disk(move || files.has(&prefix, id)).await.map_err(failed)?;
+            let has =
+                on_disk(move || Ok(files.has(&FileKey { prefix, id }))).await.map_err(failed)?;
             if has { BlobAnswer::Yes } else { BlobAnswer::No }
         }
         BlobQuestion::Take { prefix, id, upload, bytes, offset, piece } => {
@@ -160,10 +200,14 @@ pub(crate) async fn blob(State(inner): State<Arc<NodeState>>, body: Body) -> Rpc
                     why: format!("invalid size or range for a file of {bytes} bytes"),
                 });
             }
-            if member.disk.is_there_for(bytes - offset) {
+            if member.disk.fits(bytes - offset) {
                 let taken = on_disk(move || {
                     files.gather(&prefix, upload, offset, &piece)?;
-                    if end == bytes { files.finish(&prefix, upload, id) } else { Ok(()) }
+                    if end == bytes {
+                        files.finish(&FileKey { prefix, id }, upload)
+                    } else {
+                        Ok(())
+                    }
                 });
                 taken.await.map_err(failed)?;
                 BlobAnswer::Yes
@@ -172,7 +216,13 @@ pub(crate) async fn blob(State(inner): State<Arc<NodeState>>, body: Body) -> Rpc
             }
         }
         BlobQuestion::Give { prefix, id, offset } => {
-            let piece = on_disk(move || files.piece(&prefix, id, offset, PIECE as u64));
+            let piece = on_disk(move || {
+                let key = FileKey { prefix, id };
+                if offset == 0 && !files.verify(&key)? {
+                    return Ok(None);
+                }
+                files.piece(&key, offset, PIECE as u64)
+            });
             let piece = piece.await.map_err(failed)?;
             piece.map_or(BlobAnswer::No, |(bytes, piece)| BlobAnswer::Piece { bytes, piece })
         }

@@ -1,15 +1,24 @@
-//! The group's files: on a majority before anything in the log names them.
+//! The cluster's stored files. A file is synced on a majority before anything in the log refers to it.
 //!
 //! | file | job |
 //! |---|---|
-//! | `files` | the files of this node, on its disk |
-//! | `exchange` | sends them to other members and fetches them, piece by piece |
+//! | `files` | the files on this node's disk |
+//! | `exchange`, `fetch` | transfers between members |
+//! | `repair`, `ledger` | the task that verifies, repairs and collects this node's files |
+//! | `audit` | the same on behalf of members that run an earlier version |
+//! | `counts`, `census`, `report` | which members hold the files, for `can-stop` and the failure tolerance |
 //!
-//! A member that was away, or is new, fetches what it lacks as it finds the names
-//! ([`Blobs::tend`]), or when it is asked for one.
+//! [`crate::group::file_records`] decides which files the cluster needs.
 
+mod audit;
+pub(crate) mod census;
+pub(crate) mod counts;
 pub(crate) mod exchange;
+pub(crate) mod fetch;
 pub(crate) mod files;
+pub(crate) mod ledger;
+pub(crate) mod repair;
+pub(crate) mod report;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,18 +27,24 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
+use self::fetch::{Fetcher, others};
 use self::files::on_disk;
+use self::repair::Upkeep;
 use super::member::Member;
 use super::node::Node;
 use super::node::shared::NodeState;
-use crate::group::{BlobError, BlobId, Blobs};
+use crate::group::file_records::FileKey;
+use crate::group::{BlobError, BlobId, Blobs, Unavailable};
 use crate::types::{NodeId, Prefix};
 
-/// The members besides this one.
-fn others(member: &Member) -> Vec<NodeId> {
-    let membership = member.membership();
-    let all = membership.membership().nodes().map(|(id, _)| *id);
-    all.filter(|id| *id != member.id()).collect()
+impl NodeState {
+    pub(crate) fn upkeep(self: &Arc<Self>) -> Result<Upkeep, Unavailable> {
+        Ok(self.upkeep_of(self.member()?))
+    }
+
+    pub(crate) fn upkeep_of(self: &Arc<Self>, member: Arc<Member>) -> Upkeep {
+        Upkeep { inner: self.clone(), member, group: Node { inner: self.clone() }.as_group() }
+    }
 }
 
 impl Node {
@@ -41,26 +56,32 @@ impl Node {
 #[async_trait]
 impl Blobs for Node {
     async fn keep(&self, prefix: &Prefix, id: BlobId, bytes: Bytes) -> Result<(), BlobError> {
-        let member = self.as_member()?;
-        if !member.disk.is_there_for(bytes.len() as u64) {
-            let why =
-                "this node does not have enough disk space for the file; free some disk space";
+        let (member, key) = (self.as_member()?, FileKey::new(prefix, id));
+        // Like a log entry, the file may take the node below its low-water mark. Its work then waits for disk space.
+        if let Some(why) = member.disk.unavailable_reason() {
             return Err(BlobError::new(why));
         }
-        let (files, own, of) = (self.inner.blobs.clone(), bytes.clone(), prefix.clone());
-        on_disk(move || files.keep(&of, id, &own)).await?;
+        let (files, own, of) = (self.inner.blobs.clone(), bytes.clone(), key.clone());
+        let disk = member.disk.clone();
+        on_disk(move || {
+            if !disk.can_write(own.len() as u64) && !files.has(&of) {
+                return Err(std::io::ErrorKind::StorageFull.into());
+            }
+            files.keep(&of, &own)
+        })
+        .await?;
         let (told, mut kept) = mpsc::unbounded_channel();
         for peer in others(&member) {
             let (inner, told) = (self.inner.clone(), told.clone());
-            let (member, prefix, bytes) = (member.clone(), prefix.clone(), bytes.clone());
-            // It goes on when a majority has it: the others want it, too.
+            let (member, key, bytes) = (member.clone(), key.clone(), bytes.clone());
+            // The transfer continues after a majority has the file.
             self.inner.tasks.spawn(async move {
                 let sent = tokio::select! {
                     biased;
                     () = inner.stop.cancelled() => return,
-                    sent = exchange::send(&member, peer, (&prefix, id), &bytes) => sent,
+                    sent = exchange::send(&member, peer, &key, &bytes) => sent,
                 };
-                // Nobody waits once a majority has it.
+                // The receiver is gone once a majority has the file.
                 let _ = told.send((peer, sent));
             });
         }
@@ -82,46 +103,31 @@ impl Blobs for Node {
     }
 
     async fn load(&self, prefix: &Prefix, id: BlobId) -> Result<Option<Bytes>, BlobError> {
-        if let Some(found) = self.inner.blobs.load(prefix, id).await? {
-            return Ok(Some(found.into()));
-        }
-        fetch(&self.inner, prefix, id).await
+        let member = self.as_member()?;
+        Fetcher::new(&self.inner, &member).load(&FileKey::new(prefix, id)).await
     }
 
-    async fn tend(&self, prefix: &Prefix, named: &BTreeSet<BlobId>) -> Result<(), BlobError> {
-        let (files, of, all) = (self.inner.blobs.clone(), prefix.clone(), named.clone());
-        let missing = on_disk(move || files.retain(&of, &all)).await?;
-        for id in missing {
-            fetch(&self.inner, prefix, id).await?;
-        }
+    async fn holds(&self, prefix: &Prefix, id: BlobId) -> bool {
+        let (files, key) = (self.inner.blobs.clone(), FileKey::new(prefix, id));
+        on_disk(move || Ok(files.has(&key))).await.unwrap_or(false)
+    }
+
+    /// Remote bots of earlier versions call this. The node's own state is more recent than their list.
+    async fn tend(&self, _: &Prefix, _: &BTreeSet<BlobId>) -> Result<(), BlobError> {
+        self.inner.file_ledger.wake.notify_one();
         Ok(())
+    }
+
+    async fn maintain(&self) -> Result<bool, BlobError> {
+        let upkeep = self.inner.upkeep().map_err(BlobError::new)?;
+        upkeep.barrier().await?;
+        upkeep.repair().await.and(upkeep.collect().await).map(|()| true)
     }
 }
 
-/// Whether these members are a majority of the voters, of the old and of the new ones while they change.
+/// Whether these members are a majority of the voters, in both configurations during a membership change.
 fn is_majority(member: &Member, have: &BTreeSet<NodeId>) -> bool {
     let membership = member.membership();
     let configs = membership.membership().get_joint_config();
     configs.iter().all(|voters| voters.intersection(have).count() * 2 > voters.len())
-}
-
-/// Gets a file from whichever member has it, and keeps it here.
-async fn fetch(inner: &NodeState, prefix: &Prefix, id: BlobId) -> Result<Option<Bytes>, BlobError> {
-    let member = inner.member().map_err(BlobError::new)?;
-    let mut silent = None;
-    for peer in others(&member) {
-        match exchange::fetch(&member, peer, (prefix, id)).await {
-            Ok(Some(bytes)) => {
-                let bytes = Bytes::from(bytes);
-                if member.disk.is_there_for(bytes.len() as u64) {
-                    let (files, own, of) = (inner.blobs.clone(), bytes.clone(), prefix.clone());
-                    on_disk(move || files.keep(&of, id, &own)).await?;
-                }
-                return Ok(Some(bytes));
-            }
-            Ok(None) => {}
-            Err(error) => silent = Some(error),
-        }
-    }
-    silent.map_or(Ok(None), Err)
 }

@@ -125,6 +125,14 @@ pub(crate) enum MembershipError {
         /// The new node.
         id: NodeId,
     },
+    /// The new node lacks stored files that it can still fetch.
+    #[error("node {id} {shortfall}; retry when it has fetched them")]
+    FetchingFiles {
+        /// The new node.
+        id: NodeId,
+        /// What it lacks.
+        shortfall: String,
+    },
     /// Too many members.
     #[error("the cluster already has the maximum of {MEMBERS_MAX} members; remove one first")]
     Full,

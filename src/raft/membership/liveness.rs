@@ -25,7 +25,7 @@ use crate::types::NodeId;
 /// Where the leader says what the group stands: `FAILURES NODE=SECONDS …`.
 pub(crate) const HEADER: &str = "botmesh-failure-tolerance";
 /// A look that comes later than this after the last one was held up: what lies between counts for nobody.
-const PAUSE: Duration = Duration::from_secs(1);
+pub(super) const PAUSE: Duration = Duration::from_secs(1);
 /// For how long another's answer at a member's address counts.
 pub(crate) const ANSWERED: Duration = Duration::from_secs(5);
 
@@ -62,9 +62,13 @@ pub(crate) fn in_words<'a>(failures: u64, gone: impl Iterator<Item = (&'a str, u
         format!("tolerates {failures} more failure{}", if failures == 1 { "" } else { "s" });
     for (index, (name, secs)) in gone.enumerate() {
         text += if index == 0 { ": " } else { ", " };
-        text += &format!("{name} has been unreachable for {}", lasting(secs));
+        text += &unreachable_for(name, secs);
     }
     text
+}
+
+pub(super) fn unreachable_for(name: &str, secs: u64) -> String {
+    format!("{name} has been unreachable for {}", lasting(secs))
 }
 
 /// A time as people say it: nobody wants the seconds of an hour.

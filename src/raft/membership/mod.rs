@@ -5,6 +5,7 @@ pub(crate) mod bounds;
 pub(crate) mod change;
 pub(crate) mod claim;
 pub(crate) mod claim_outcome;
+pub(crate) mod condition;
 pub(crate) mod levels;
 pub(crate) mod liveness;
 pub(crate) mod replace;

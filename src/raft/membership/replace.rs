@@ -73,6 +73,12 @@ pub(crate) async fn replace(
             }
         }
     };
+    // The operator takes success as the signal to replace the next node.
+    let conditions = &member.peers.conditions;
+    let files = if by == member.id() { conditions.own_files() } else { conditions.files(by) };
+    if let Some(shortfall) = files.shortfall().filter(|_| !files.is_synced()) {
+        return Err(MembershipError::FetchingFiles { id: by, shortfall });
+    }
     if votes.remove(&old) {
         votes.insert(by);
         let reachable =

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::autopilot::{MEMBERS_FEW, Presence, Seat};
-use super::liveness::{ANSWERED, Book, Tolerance, in_words};
+use super::condition::{Impairment, Verdict};
+use super::liveness::{ANSWERED, Book, PAUSE, Tolerance, in_words, unreachable_for};
 use super::{autopilot, change};
 use crate::clock::BootInstant;
 use crate::raft::member::{Leader, Member};
@@ -20,6 +21,8 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 /// … and again after this long, doubled each time up to the longest.
 const WARN_AGAIN: Duration = Duration::from_secs(60);
 const WARN_AGAIN_MAX: Duration = Duration::from_secs(3600);
+/// A member that is behind and has acknowledged nothing for this long does not count as accepting entries.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
 
 /// What this node knows of the members, where it leads.
 pub(crate) fn seats(member: &Member, seen: &StoredMembership) -> Vec<Seat> {
@@ -91,15 +94,21 @@ pub(crate) fn known(member: &Member) -> Option<Tolerance> {
     (member.clock.now() - *at <= ANSWERED).then(|| tolerance.clone())
 }
 
-/// What was said of it last, and when it is said again.
+/// What the leader remembers between two assessments.
 #[derive(Debug, Default)]
 pub(crate) struct Warned {
+    /// The tolerance and the members that the last warning named.
     said: Option<(u64, Vec<NodeId>)>,
     next: Option<BootInstant>,
     pause: Duration,
+    looked: Option<BootInstant>,
+    /// For each member that is behind: its last acknowledged entry, and for how long that has not changed.
+    behind: BTreeMap<NodeId, (Option<u64>, Duration)>,
+    /// For how long each member has been impaired.
+    impaired_for: BTreeMap<NodeId, Duration>,
 }
 
-/// One look of the leader: counts, tells the others, and warns.
+/// Assesses the members as the leader, publishes the result, and warns if some are unusable.
 pub(crate) fn look(member: &Member, warned: &mut Warned) {
     let seen = member.membership();
     let nodes = || seen.membership().nodes().map(|(id, _)| *id);
@@ -107,37 +116,100 @@ pub(crate) fn look(member: &Member, warned: &mut Warned) {
     let heard = |id| member.peers.heard_within(id, REACHABLE);
     let liveness = &member.peers.liveness;
     if !liveness.look(now, nodes().map(|id| (id, heard(id)))) {
-        return;
+        return member.peers.conditions.announce(None);
     }
-    let configs = seen.membership().get_joint_config().iter();
-    let stands = configs.map(|voters| {
-        autopilot::tolerance(voters.iter().filter(|id| heard(**id)).count(), voters.len())
-    });
-    let failures = u64::try_from(stands.min().unwrap_or(0)).unwrap_or(0);
+    let reachable: Vec<NodeId> = nodes().filter(|id| heard(*id)).collect();
+    let impaired = impairments(member, &reachable, warned, now);
+    let spare = |counts: &dyn Fn(Option<&Impairment>) -> bool| {
+        let configs = seen.membership().get_joint_config().iter();
+        let spare = configs.map(|voters| {
+            let usable =
+                reachable.iter().filter(|id| voters.contains(*id) && counts(impaired.get(*id)));
+            autopilot::tolerance(usable.count(), voters.len())
+        });
+        spare.min().unwrap_or(0)
+    };
+    let failures = u64::try_from(spare(&|why| why.is_none())).unwrap_or(0);
+    let can_commit = spare(&|why| matches!(why, None | Some(Impairment::MissingFiles))) >= 0;
     let mut book = liveness.book.lock();
-    let silent = book.silent.clone();
-    let gone = silent.iter().map(|(id, since)| (*id, since.as_secs())).collect();
+    let gone = book.silent.iter().map(|(id, since)| (*id, since.as_secs())).collect();
     let tolerance = Tolerance { failures, gone };
     book.says = Some(tolerance.said());
-    book.tolerance = Some((tolerance, now));
+    book.tolerance = Some((tolerance.clone(), now));
     drop(book);
-    warn(member, warned, (failures, &silent), now);
+    member.peers.conditions.announce(Some(Verdict { can_commit, impaired: impaired.clone() }));
+    warn(member, warned, tolerance, impaired, now);
+}
+
+/// Finds the reachable members that accept no entries or lack stored files.
+fn impairments(
+    member: &Member,
+    reachable: &[NodeId],
+    warned: &mut Warned,
+    now: BootInstant,
+) -> BTreeMap<NodeId, Impairment> {
+    // A pause of this process is not held against the others.
+    let elapsed = warned.looked.replace(now).map(|before| now - before);
+    let elapsed = elapsed.filter(|elapsed| *elapsed <= PAUSE).unwrap_or_default();
+    let data = member.data();
+    let (last, matched) =
+        (data.last_log.map(|id| id.index()), data.replication.unwrap_or_default());
+    let behind = reachable.iter().filter(|id| **id != member.id()).filter_map(|id| {
+        let at = matched.get(id).copied().flatten().map(|id| id.index());
+        let unchanged = warned.behind.get(id).filter(|(before, _)| *before == at);
+        let stalled_for = unchanged.map_or(Duration::ZERO, |(_, since)| *since + elapsed);
+        (at < last).then_some((*id, (at, stalled_for)))
+    });
+    warned.behind = behind.collect();
+
+    let conditions = &member.peers.conditions;
+    let impaired = reachable.iter().filter_map(|&id| {
+        let (is_disk_full, files) = if id == member.id() {
+            (member.disk.is_short(), conditions.own_files())
+        } else {
+            (conditions.is_disk_full(id), conditions.files(id))
+        };
+        if is_disk_full {
+            Some((id, Impairment::DiskFull))
+        } else if warned.behind.get(&id).is_some_and(|(_, since)| *since >= STALLED_AFTER) {
+            Some((id, Impairment::Stalled))
+        } else {
+            (!files.is_complete()).then_some((id, Impairment::MissingFiles))
+        }
+    });
+    let impaired: BTreeMap<NodeId, Impairment> = impaired.collect();
+    let so_far = |id: &NodeId| {
+        warned.impaired_for.get(id).map_or(Duration::ZERO, |so_far| *so_far + elapsed)
+    };
+    warned.impaired_for = impaired.keys().map(|id| (*id, so_far(id))).collect();
+    impaired
+}
+
+/// Describes each member that is unreachable or impaired.
+pub(crate) fn reasons(
+    member: &Member,
+    gone: &BTreeMap<NodeId, u64>,
+    impaired: &BTreeMap<NodeId, Impairment>,
+) -> Vec<String> {
+    let name = |id: &NodeId| member.peer(*id).map_or_else(|| id.to_string(), |peer| peer.name);
+    let gone = gone.iter().map(|(id, secs)| unreachable_for(&name(id), *secs));
+    gone.chain(impaired.iter().map(|(id, why)| why.describe(&name(id)))).collect()
 }
 
 fn warn(
     member: &Member,
     warned: &mut Warned,
-    (failures, silent): (u64, &BTreeMap<NodeId, Duration>),
+    Tolerance { failures, mut gone }: Tolerance,
+    mut impaired: BTreeMap<NodeId, Impairment>,
     now: BootInstant,
 ) {
-    let gone = || silent.iter().filter(|(_, since)| **since >= WARN_AFTER);
-    let news = (failures, gone().map(|(id, _)| *id).collect::<Vec<_>>());
+    gone.retain(|_, secs| *secs >= WARN_AFTER.as_secs());
+    impaired.retain(|id, _| warned.impaired_for.get(id).is_some_and(|since| *since >= WARN_AFTER));
+    let news = (failures, gone.keys().chain(impaired.keys()).copied().collect::<Vec<_>>());
+    let tolerates = in_words(failures, [].into_iter());
     if news.1.is_empty() {
         if warned.said.take().is_some() {
-            tracing::info!(
-                "all members are reachable; the cluster {}",
-                in_words(failures, [].into_iter())
-            );
+            tracing::info!("all members are reachable; the cluster {tolerates}");
         }
         return;
     }
@@ -150,12 +222,13 @@ fn warn(
     }
     warned.next = Some(now + warned.pause);
     warned.said = Some(news);
-    let name = |id| member.peer(id).map_or_else(|| id.to_string(), |peer| peer.name);
-    let names: Vec<(String, u64)> = gone().map(|(id, secs)| (name(*id), secs.as_secs())).collect();
-    let words = in_words(failures, names.iter().map(|(name, secs)| (name.as_str(), *secs)));
-    tracing::warn!(
-        "the cluster {words}; restart the unreachable nodes or remove them with `botmesh leave`"
-    );
+    let advice = if gone.is_empty() {
+        "see the logs of those nodes"
+    } else {
+        "restart the unreachable nodes or remove them with `botmesh leave`"
+    };
+    let reasons = reasons(member, &gone, &impaired).join(", ");
+    tracing::warn!("the cluster {tolerates}: {reasons}; {advice}");
 }
 
 /// This node does not lead: what it counted is old.

@@ -96,6 +96,7 @@ impl Node {
             beside: RwLock::new(Memory::empty()),
             cluster_id: Mutex::new(None),
             blobs: BlobFiles::new(&options.dir),
+            file_ledger: Default::default(),
             phase: watch::channel(Phase::Seeking("starting".to_owned())).0,
             stop: CancellationToken::new(),
             tasks: Tasks::default(),
@@ -162,8 +163,9 @@ impl Node {
     pub fn readiness(&self) -> Readiness {
         match self.inner.member() {
             Ok(member) => Readiness {
-                caught_up: member.caught_up(),
-                quorum: member.unavailable_reason().is_none(),
+                caught_up: member.caught_up() && self.inner.file_obstacle().is_none(),
+                quorum: member.unavailable_reason().is_none()
+                    && self.inner.write_obstacle().is_none(),
             },
             Err(_) => Readiness { caught_up: false, quorum: false },
         }

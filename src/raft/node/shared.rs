@@ -11,6 +11,7 @@ use crate::clock::BootInstant;
 use crate::group::{ExecuteError, Unavailable, Wakeups};
 use crate::machine::Command;
 use crate::raft::blobs::files::BlobFiles;
+use crate::raft::blobs::ledger::Ledger;
 use crate::raft::error::NodeError;
 use crate::raft::member::Member;
 use crate::raft::storage::data_dir::DataDir;
@@ -57,6 +58,7 @@ pub(crate) struct NodeState {
     pub(crate) beside: RwLock<Memory>,
     /// The files that are too large for the log.
     pub(crate) blobs: BlobFiles,
+    pub(crate) file_ledger: Ledger,
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: Tasks,

@@ -48,6 +48,7 @@ pub(crate) fn spawn(inner: &Arc<NodeState>, member: &Arc<Member>) {
         Box::pin(beat_at_once(member.clone())),
         Box::pin(end_with_raft(member.clone())),
         Box::pin(dedupe_window::watch(member.clone())),
+        Box::pin(inner.upkeep_of(member.clone()).run()),
         Box::pin(low_disk::watch(member.clone())),
         Box::pin(compaction::watch(member.clone(), inner.options.limits)),
         Box::pin(bootstrap::announce(inner.clone(), member.clone())),

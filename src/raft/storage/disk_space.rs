@@ -174,6 +174,17 @@ impl DiskSpace {
         }
     }
 
+    /// Whether the node stays above its low-water mark after writing `bytes`.
+    pub(crate) fn fits(&self, bytes: u64) -> bool {
+        // If the free space is unknown, the write itself finds out.
+        self.free().map_or(true, |free| free >= self.low_water.saturating_add(bytes))
+    }
+
+    /// Whether writing `bytes` leaves enough for the log entries in flight, even if the node becomes short.
+    pub(crate) fn can_write(&self, bytes: u64) -> bool {
+        self.free().map_or(true, |free| free >= (self.low_water / 8).saturating_add(bytes))
+    }
+
     /// Whether so many bytes more would leave the node far from short.
     pub(crate) fn is_there_for(&self, bytes: u64) -> bool {
         let kept = self.low_water.saturating_mul(2).saturating_add(self.ballast_bytes());
@@ -184,9 +195,7 @@ impl DiskSpace {
     /// another does. Blocking, briefly.
     pub(crate) fn bears(&self, what: &str, bytes: u64) -> bool {
         let needed = self.low_water.saturating_add(bytes);
-        // Where the free space is not known, the write itself finds out.
-        let fits = self.free().map_or(true, |free| free >= needed);
-        let bears = bytes == 0 || self.low_water == 0 || fits;
+        let bears = bytes == 0 || self.low_water == 0 || self.fits(bytes);
         if !self.refused.swap(!bears, Ordering::Relaxed) && !bears {
             tracing::warn!(
                 bytes, needed, dir = %self.root.display(),

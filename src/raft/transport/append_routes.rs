@@ -22,7 +22,7 @@ use super::wire;
 use super::wire::{Header, Refusal};
 use crate::codec::Kind;
 use crate::raft::member::Member;
-use crate::raft::membership::{levels, liveness};
+use crate::raft::membership::{condition, levels, liveness};
 use crate::raft::node::shared::NodeState;
 use crate::raft::timeline::{self, Stage};
 use crate::raft::types::{LogId, TypeConfig};
@@ -84,6 +84,9 @@ pub(super) async fn append(
         held: headers.contains_key(HELD),
     };
     let (member, from, response) = take(&inner, &notes, &body).await?;
+    if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        member.peers.conditions.led(headers.get(condition::VERDICT_HEADER));
+    }
     Ok(answer(&member, &from, &response))
 }
 

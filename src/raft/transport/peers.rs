@@ -25,6 +25,7 @@ use super::wire::{Header, Refusal};
 use crate::clock::{BootInstant, Clock};
 use crate::codec::Kind;
 use crate::raft::membership::claim_outcome::Claims;
+use crate::raft::membership::condition::{self, Conditions};
 use crate::raft::membership::levels::Levels;
 use crate::raft::membership::liveness::Liveness;
 use crate::raft::membership::{claim_outcome, levels, liveness};
@@ -168,6 +169,11 @@ pub(crate) enum CallError {
 }
 
 impl CallError {
+    /// Whether the peer runs a version that does not have the route.
+    pub(crate) fn is_unknown_route(&self) -> bool {
+        matches!(self, Self::Broken { why, .. } if why.ends_with(&StatusCode::NOT_FOUND.to_string()))
+    }
+
     /// Whether the peer has certainly done nothing.
     pub(crate) fn not_executed(&self) -> bool {
         match self {
@@ -197,6 +203,8 @@ pub(crate) struct Peers {
     pub(crate) levels: Levels,
     /// Who of the members answers, and what the group stands.
     pub(crate) liveness: Liveness,
+    /// Which of them accept entries and hold the stored files.
+    pub(crate) conditions: Conditions,
     /// Who of them has somebody waiting for commits.
     pub(crate) askers: Askers,
     /// When a checked message of each peer last came. A plain mutex: held for a map access.
@@ -236,6 +244,7 @@ impl Peers {
             clock,
             levels,
             liveness: Liveness::default(),
+            conditions: Conditions::default(),
             askers: Askers::default(),
             heard: Mutex::default(),
             book: Mutex::default(),
@@ -401,6 +410,9 @@ impl Peers {
         }
         if let Some(said) = self.liveness.says() {
             request = request.header(liveness::HEADER, said);
+            if let Some(verdict) = self.conditions.announcement() {
+                request = request.header(condition::VERDICT_HEADER, verdict);
+            }
         }
         let response = self.clients.send(lane, request).await;
         let response = response.map_err(|lost| failed(address, within, lost))?;
@@ -436,11 +448,15 @@ impl Peers {
         let status = response.status();
         let said = response.headers().get(levels::HEADER).cloned();
         let clock = response.headers().get(renewal_age::HEADER).cloned();
+        let condition = response.headers().get(condition::HEADER).cloned();
         let body = response.bytes().await.map_err(|error| failed(address, within, error.into()))?;
         if status != StatusCode::OK {
             return Err(self.refused((to, address), status, &body).await);
         }
-        self.read((to, address), within, (said.as_ref(), clock.as_ref()), &body).await
+        let answer =
+            self.read((to, address), within, (said.as_ref(), clock.as_ref()), &body).await?;
+        self.conditions.reported(to, condition.as_ref());
+        Ok(answer)
     }
 
     /// Checks who has answered, and reads what. With it came the words of these two headers.

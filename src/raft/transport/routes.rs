@@ -22,7 +22,7 @@ use super::wire::{ReadIndex, Refusal, SnapshotStart};
 use super::{append_routes, append_stream};
 use crate::codec::DECODE_BYTES_MAX;
 use crate::machine::Command;
-use crate::raft::blobs::exchange as blob_exchange;
+use crate::raft::blobs::{census, exchange as blob_exchange};
 use crate::raft::failover::{exchange, leader_stream};
 use crate::raft::member::{Member, own_propose, own_read_index};
 use crate::raft::membership::stopping;
@@ -57,6 +57,7 @@ pub(crate) fn routes() -> Router<Arc<NodeState>> {
             blob_exchange::PATH,
             post(blob_exchange::blob).layer(limit(blob_exchange::MESSAGE_BYTES_MAX)),
         )
+        .route(census::PATH, post(census::check_files).layer(limit(SMALL_BYTES_MAX)))
         .route("/raft/forward", post(forward).layer(limit(FORWARD_BYTES_MAX)))
         .route("/raft/snapshot", post(snapshot).layer(DefaultBodyLimit::disable()))
 }

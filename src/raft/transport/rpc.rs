@@ -12,7 +12,7 @@ use super::wire::{Header, Refusal};
 use crate::codec::Kind;
 use crate::group::Unavailable;
 use crate::raft::member::Member;
-use crate::raft::membership::{claim, levels};
+use crate::raft::membership::{claim, condition, levels};
 use crate::raft::node::shared::NodeState;
 use crate::raft::time::renewal_age;
 
@@ -59,7 +59,9 @@ pub(crate) fn answer<A: Serialize>(member: &Member, to: &Header, answer: &A) -> 
     let kind = HeaderValue::from_static("application/octet-stream");
     let level = (HeaderName::from_static(levels::HEADER), member.peers.levels.announcement());
     let clock = (HeaderName::from_static(renewal_age::HEADER), member.peers.clocks.now());
-    ([(header::CONTENT_TYPE, kind), level, clock], body).into_response()
+    let condition = member.peers.conditions.header(member.disk.is_short());
+    let condition = (HeaderName::from_static(condition::HEADER), condition);
+    ([(header::CONTENT_TYPE, kind), level, clock, condition], body).into_response()
 }
 
 pub(crate) fn not_serving(why: Unavailable) -> Refusal {

@@ -1,0 +1,78 @@
+//! The parts of a node's status that [`Status`] has no fields for, and why the node is not ready.
+//!
+//! Programs construct [`Status`] by listing its fields, so additions go into the JSON only.
+
+use std::sync::atomic::Ordering;
+
+use serde::Serialize;
+
+use super::status::Status;
+use crate::raft::blobs::report::FileReport;
+use crate::raft::member::Leader;
+use crate::raft::membership::tolerance;
+use crate::raft::node::shared::NodeState;
+use crate::raft::storage::files::free_bytes;
+use crate::types::NodeId;
+
+/// The body of `GET /cluster/status`.
+#[derive(Debug, Serialize)]
+pub(crate) struct StatusReport {
+    #[serde(flatten)]
+    pub(crate) status: Status,
+    /// Whether there is a leader, and a majority of the voters accepts its entries.
+    pub(crate) can_commit: bool,
+    /// Reachable members that do not count toward the failure tolerance.
+    pub(crate) impaired: Vec<Impaired>,
+    /// The free space on the disk of this node's data directory.
+    pub(crate) disk_free_bytes: Option<u64>,
+    pub(crate) files: FileReport,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Impaired {
+    id: NodeId,
+    name: String,
+    reason: &'static str,
+    pub(crate) message: String,
+}
+
+impl NodeState {
+    /// Completes a status of this node.
+    pub(crate) fn report(&self, status: Status) -> StatusReport {
+        let member = self.member().ok().filter(|member| member.leader() != Leader::Nobody);
+        let verdict = member.as_ref().and_then(|member| member.peers.conditions.verdict());
+        let impaired = status.nodes.iter().filter_map(|node| {
+            let why = *verdict.as_ref()?.impaired.get(&node.id)?;
+            let (name, message) = (node.name.clone(), why.describe(&node.name));
+            Some(Impaired { id: node.id, name, reason: why.code(), message })
+        });
+        StatusReport {
+            impaired: impaired.collect(),
+            can_commit: member.is_some() && verdict.as_ref().is_none_or(|known| known.can_commit),
+            disk_free_bytes: free_bytes(&self.options.dir).ok(),
+            files: self.known_files(&status),
+            status,
+        }
+    }
+
+    /// Explains why this node cannot commit although it may have a leader.
+    pub(crate) fn write_obstacle(&self) -> Option<String> {
+        let member = self.member().ok()?;
+        if let Some(crate::group::Unavailable::NotServing { why }) = member.lasting_reason() {
+            return Some(why);
+        }
+        let verdict = member.peers.conditions.verdict().filter(|verdict| !verdict.can_commit)?;
+        let known = tolerance::known(&member)?;
+        let reasons = tolerance::reasons(&member, &known.gone, &verdict.impaired);
+        Some(format!("the cluster cannot commit: {}", reasons.join(", ")))
+    }
+
+    /// Explains why this process has not fetched the stored files yet. Once it has, this stays `None`.
+    pub(crate) fn file_obstacle(&self) -> Option<String> {
+        if self.file_ledger.has_synced.load(Ordering::Acquire) {
+            return None;
+        }
+        let shortfall = self.member().ok()?.peers.conditions.own_files().shortfall()?;
+        Some(format!("the node {shortfall}"))
+    }
+}
