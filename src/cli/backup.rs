@@ -4,15 +4,19 @@ use std::io::{BufRead, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use serde_json::json;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
 
 use super::client::{AGAIN, Client, ELECTION, pretty};
 use super::failure::Failure;
 use super::node_args::CallArgs;
-use super::output::{program, quoted, with_progress};
+use super::output::{program, quoted, say, with_progress};
 use super::{encryption, secret};
 use crate::config::{HostPort, Layers, Settings};
+use crate::group::file_records::{self, FileKey};
 use crate::raft;
+use crate::raft::backup::restore::{Unpacked, recover_keeping};
+use crate::raft::storage::files;
 use crate::raft::{KnownPeer, NodeError, OpenError, Restored, Secret};
 use crate::tls::Tls;
 
@@ -32,6 +36,9 @@ pub(crate) struct RestoreArgs {
     /// Backup file written by `backup`
     #[arg(value_name = "FILE")]
     file: PathBuf,
+    /// Restore even though nodes of the backed-up cluster are running, for example to test a backup
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     pub(crate) node: FirstArgs,
 }
@@ -105,15 +112,39 @@ pub(crate) async fn backup(settings: &Settings, args: &BackupArgs) -> Result<Str
         // There may be none yet.
         let _ = std::fs::remove_file(&draft);
     }
-    let (bytes, last) = fetched?;
-    let shown = args.file.display();
-    Ok(match args.call.json {
-        true => pretty(&json!({ "file": args.file, "bytes": bytes, "last": last })),
-        false => format!(
+    let Written { file, bytes, last, missing } = fetched?;
+    let (shown, names) = (file.display(), names(&missing));
+    let text = if args.call.json {
+        pretty(&json!({ "file": file, "bytes": bytes, "last": last, "missing_files": names }))
+    } else {
+        let missing: String = names.iter().map(|name| format!("\nmissing file: {name}")).collect();
+        format!(
             "{shown}: {bytes} bytes, up to log entry {last}. The backup does not contain the \
-             cluster secret; store that separately"
-        ),
-    })
+             cluster secret; store that separately{missing}"
+        )
+    };
+    if missing.is_empty() {
+        return Ok(text);
+    }
+    say(&text);
+    Err(Failure::Other(format!(
+        "the backup {shown} is incomplete: it lacks the stored files {}. Everything else can be \
+         restored from it. Start any nodes that are down, or have the bot send the files again, \
+         and take another backup",
+        file_records::names(missing.iter())
+    )))
+}
+
+fn names(files: &[FileKey]) -> Vec<String> {
+    files.iter().map(FileKey::to_string).collect()
+}
+
+/// A backup that has been downloaded and verified.
+struct Written {
+    file: PathBuf,
+    bytes: u64,
+    last: u64,
+    missing: Vec<FileKey>,
 }
 
 /// Where a backup is written until it is whole. Several may be, beside each other.
@@ -123,16 +154,21 @@ fn draft_of(file: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// Writes a backup and checks it; its bytes, and the last entry that is in it.
-async fn fetch(client: &Client, draft: &Path, file: &Path) -> Result<(u64, u64), Failure> {
+/// Downloads a backup to `draft`, verifies it and gives it its name.
+async fn fetch(client: &Client, draft: &Path, file: &Path) -> Result<Written, Failure> {
     let bytes = client.download("/cluster/backup", draft).await?;
-    let shown = file.display();
-    let fault = |error: std::io::Error| Failure::Directory(format!("{shown}: {error}"));
-    let checked = draft.to_owned();
-    let last = tokio::task::spawn_blocking(move || raft::verify_backup(&checked));
-    let last = last.await.map_err(std::io::Error::other).map_err(fault)?.map_err(fault)?;
-    std::fs::rename(draft, file).map_err(fault)?;
-    Ok((bytes, last))
+    let fault = |error: std::io::Error| Failure::Directory(format!("{}: {error}", file.display()));
+    let (draft, mut file) = (draft.to_owned(), file.to_owned());
+    let written = tokio::task::spawn_blocking(move || {
+        let contents = raft::backup::read(&draft, None)?;
+        // An incomplete backup must not replace one that may have the missing files.
+        if !contents.missing.is_empty() && file.exists() {
+            file.as_mut_os_string().push(".incomplete");
+        }
+        files::rename(&draft, &std::path::absolute(&file)?)?;
+        Ok(Written { file, bytes, last: contents.last(), missing: contents.missing })
+    });
+    written.await.map_err(std::io::Error::other).map_err(fault)?.map_err(fault)
 }
 
 /// The node's name and address.
@@ -141,17 +177,13 @@ fn first(settings: &Settings) -> (String, String) {
     (settings.name.clone().unwrap_or_else(|| "n1".to_owned()), address.to_string())
 }
 
-fn next(
-    dir: &Path,
-    name: &str,
-    Restored { cluster_id, last, .. }: &Restored,
-    json: bool,
-) -> String {
-    if json {
-        return pretty(
-            &json!({ "dir": dir.to_string_lossy(), "name": name, "cluster_id": cluster_id, "last": last }),
-        );
-    }
+/// Describes the new cluster as JSON, with the `extra` field.
+fn as_json(dir: &Path, name: &str, restored: &Restored, (key, extra): (&str, Value)) -> String {
+    let (dir, Restored { cluster_id, last, .. }) = (dir.to_string_lossy(), restored);
+    pretty(&json!({ "dir": dir, "name": name, "cluster_id": cluster_id, "last": last, key: extra }))
+}
+
+fn next(dir: &Path, name: &str, Restored { cluster_id, last, .. }: &Restored) -> String {
     format!(
         "{} now holds the first node of the new cluster {cluster_id}, with data up to log entry \
          {last}. Start it with `{} run --name {name} --dir {}` and its usual flags, then let the \
@@ -165,10 +197,49 @@ fn next(
 /// `botmesh restore`.
 pub(crate) async fn restore(settings: &Settings, args: &RestoreArgs) -> Result<String, Failure> {
     let (name, address) = first(settings);
-    let restoring = raft::restore(&args.file, &settings.dir, (&name, &address));
-    let restored =
-        with_progress(|| "verifying and unpacking the backup".to_owned(), restoring).await;
-    Ok(next(&settings.dir, &name, &restored.map_err(refused)?, args.node.json))
+    let restoring = async {
+        let unpacked = Unpacked::from_file(&args.file, &settings.dir).await.map_err(refused)?;
+        if !args.force {
+            check_stopped(&unpacked.members()).await?;
+        }
+        let missing = unpacked.missing().to_vec();
+        Ok::<_, Failure>((unpacked.install((&name, &address)).await.map_err(refused)?, missing))
+    };
+    let (restored, missing) =
+        with_progress(|| "verifying and unpacking the backup".to_owned(), restoring).await?;
+    if !missing.is_empty() {
+        tracing::warn!(
+            "the backup lacks stored files, which the new cluster will report as lost: {}",
+            file_records::names(missing.iter())
+        );
+    }
+    Ok(if args.node.json {
+        as_json(&settings.dir, &name, &restored, ("missing_files", names(&missing).into()))
+    } else {
+        next(&settings.dir, &name, &restored)
+    })
+}
+
+/// Fails if one of the old members is running, because two clusters would then process the same messages.
+///
+/// Reads the metrics, which need neither the secret nor a certificate. A node that waits to join reports no members.
+async fn check_stopped(members: &[KnownPeer]) -> Result<(), Failure> {
+    let probes = members.iter().map(async |KnownPeer { name, address, .. }| {
+        let client = Client::with(HostPort::parse(address).ok()?, Secret::random(), Tls::off());
+        let metrics = client.metrics().await?;
+        let is_waiting = metrics.lines().any(|line| line == "botmesh_members 0");
+        (!is_waiting).then(|| format!("{name} at {address}"))
+    });
+    let running: Vec<String> = join_all(probes).await.into_iter().flatten().collect();
+    if running.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Refused(format!(
+        "the cluster in the backup may still be running: got a response from {}. Two clusters \
+         would process the same messages, so stop all of its nodes first, or pass --force to \
+         restore a separate copy. Nothing was changed",
+        running.join(", ")
+    )))
 }
 
 /// What the other members say that answer. Refuses where they have a leader, and where somebody is there
@@ -235,16 +306,16 @@ pub(crate) async fn recover(settings: &Settings, args: &RecoverArgs) -> Result<S
         )));
     }
     let (name, address) = first(settings);
-    let held = secret.accepted().join("\n");
-    let recovering = raft::recover(&settings.dir, (&name, &address));
-    let recovered =
+    let recovering = recover_keeping(&settings.dir, (&name, &address));
+    let (recovered, before) =
         with_progress(|| "reading the log".to_owned(), recovering).await.map_err(refused)?;
-    // Where the secret lay in the directory, it is in the one that was set aside.
-    let path = secret::path(settings);
-    if !path.exists() {
-        secret::write(&path, &held)?;
-    }
-    Ok(next(&settings.dir, &name, &recovered, args.node.json))
+    let before = before.map(|path| path.display().to_string());
+    Ok(if args.node.json {
+        as_json(&settings.dir, &name, &recovered, ("old_data", before.into()))
+    } else {
+        let kept = before.map(|path| format!(". The old data is kept in {path}"));
+        next(&settings.dir, &name, &recovered) + &kept.unwrap_or_default()
+    })
 }
 
 /// Asks whoever sits there; nobody does not agree.

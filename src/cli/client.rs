@@ -65,6 +65,13 @@ impl Client {
         answer.is_ok_and(|answer| answer.status().is_success())
     }
 
+    /// Returns the response to `GET /metrics`, whatever its status, or `None` if there is none.
+    pub(crate) async fn metrics(&self) -> Option<String> {
+        let request = tls::requests().get(format!("http://{}/metrics", self.address));
+        let response = self.http.send(request.timeout(ANSWER)).await.ok()?;
+        Some(response.text().await.unwrap_or_default())
+    }
+
     pub(crate) async fn status(&self) -> Result<(Status, Value), Failure> {
         let value = self.call(reqwest::Method::GET, "/cluster/status", None, ANSWER).await?;
         let status = Status::deserialize(&value).map_err(|error| {

@@ -155,6 +155,15 @@ pub(crate) async fn collect(
     Ok(removable)
 }
 
+/// Rewrites the records that an earlier version wrote. In a restored state they could expire with the first log entry.
+pub(crate) fn extend_expiring(machine: &mut Machine) {
+    let records = list(&machine.file_rows());
+    for record in records.iter().filter(|record| record.written_ms.is_none()) {
+        let size = record.bytes.to_string();
+        machine.put_row(&record.key.row(), size.as_bytes(), Some(LIFETIME_MS), &mut Vec::new());
+    }
+}
+
 /// Commits in batches. A batch whose condition fails is left to the next collection.
 async fn commit(group: &dyn Group, ops: Vec<Op>) -> Result<(), BlobError> {
     for ops in ops.chunks(BATCH) {

@@ -215,7 +215,8 @@ impl Machine {
         }
         self.check_prefix(prefix)?;
         let id = PrefixId(u32::try_from(self.tables.prefixes.len()).map_err(|_| Limit::Prefixes)?);
-        self.tables.prefixes.insert(prefix.clone(), PrefixRecord { id, tickets: 0 });
+        let record = PrefixRecord { id, tickets: self.floor() };
+        self.tables.prefixes.insert(prefix.clone(), record);
         Ok(id)
     }
 }

@@ -45,7 +45,7 @@ impl Outbox {
         (self.sent + 1).saturating_sub(self.known) >= BATCH
     }
 
-    /// The oldest reply that `keep` allows to be listed.
+    /// The oldest reply that `keep` allows to be listed, if the numbers have no gap. See [`Tables::listed_from`].
     pub(crate) fn listed_from(&self) -> u64 {
         (self.sent + 1).saturating_sub(u64::from(self.keep))
     }
@@ -107,6 +107,27 @@ impl<const TAG: u8> PagedTable<Segment<TAG>> {
 }
 
 impl Tables {
+    /// Returns the number of the oldest reply that `keep` allows to be listed.
+    pub(crate) fn listed_from(&self, chat: &Arc<ChatName>, outbox: &Outbox) -> u64 {
+        self.count_back(chat, outbox, outbox.sent + 1, u64::from(outbox.keep))
+    }
+
+    /// Returns the number of the reply that comes `count` replies before `end`, skipping the gaps that restores left.
+    fn count_back(&self, chat: &Arc<ChatName>, outbox: &Outbox, end: u64, count: u64) -> u64 {
+        let mut left = count.saturating_sub(end - outbox.known);
+        if left == 0 || self.floors.len() == 0 {
+            return end.saturating_sub(count);
+        }
+        let segments: Vec<_> = self.archived_ids.segments(chat, 0).collect();
+        for (first, segment, _) in segments.into_iter().rev() {
+            if segment.count >= left {
+                return first + segment.count - left;
+            }
+            left -= segment.count;
+        }
+        0
+    }
+
     /// The chats with replies to archive.
     pub(crate) fn archive_backlog(&self) -> impl Iterator<Item = Arc<ChatName>> + '_ {
         let due = (self.level() >= LEVEL_ARCHIVE)
@@ -155,7 +176,8 @@ impl Machine {
             return 0;
         }
         if outbox.may_have_segments() {
-            self.tables.archived_replies.remove_below(chat, outbox.listed_from());
+            let listed_from = self.tables.listed_from(chat, outbox);
+            self.tables.archived_replies.remove_below(chat, listed_from);
         }
         let cost = if outbox.is_due_for_archive() { self.archive_replies(chat, outbox) } else { 0 };
         if outbox.is_due_for_archive() {
@@ -167,7 +189,7 @@ impl Machine {
     }
 
     /// Moves the ids of unlisted replies, and one segment's worth of sent replies with their ids, to the archive.
-    fn archive_replies(&mut self, chat: &Arc<ChatName>, outbox: &mut Outbox) -> usize {
+    pub(super) fn archive_replies(&mut self, chat: &Arc<ChatName>, outbox: &mut Outbox) -> usize {
         let Outbox { known, first, sent, last, .. } = *outbox;
         let (mut replies, mut count, mut reader) = (Vec::new(), 0, BodyReader::default());
         let listed = self.tables.entries.range_within(&chat.entry(first), chat.pack());
@@ -202,11 +224,12 @@ impl Machine {
         for (ids, begin) in chunks.zip((known..).step_by(SEGMENT_ITEMS_MAX as usize)) {
             *loaded += archived_ids.append(chat, begin, ids.len() as u64, ids.concat());
         }
-        let remembered = (last + 1).saturating_sub(IDS_MAX).min(outbox.listed_from());
-        archived_ids.remove_below(chat, remembered);
         if count > 0 {
             *loaded += archived_replies.append(chat, first, count, replies);
         }
+        let remembered = self.tables.count_back(chat, outbox, last + 1, IDS_MAX);
+        let remembered = remembered.min(self.tables.listed_from(chat, outbox));
+        self.tables.archived_ids.remove_below(chat, remembered);
         cost
     }
 
@@ -224,7 +247,8 @@ impl Machine {
 
     /// Cuts unlisted replies off the chat's first segment, so that a larger `keep` does not list them again.
     pub(crate) fn cut_unlisted_replies(&mut self, chat: &Arc<ChatName>, outbox: &Outbox) {
-        let (from, replies) = (outbox.listed_from(), &mut self.tables.archived_replies);
+        let (from, replies) =
+            (self.tables.listed_from(chat, outbox), &mut self.tables.archived_replies);
         let partly_listed = replies.segments(chat, from).next().filter(|(first, ..)| *first < from);
         if let Some((first, segment, body)) = partly_listed {
             let mut reader = BodyReader::default();
@@ -253,7 +277,10 @@ impl Machine {
             assert!(next <= outbox.known, "{chat:?} archives only older ids");
             for (first, segment, _) in self.tables.archived_replies.segments(&chat, 0) {
                 let end = first + segment.count;
-                assert!(end > outbox.listed_from(), "{chat:?} has a segment that is not listed");
+                assert!(
+                    end > self.tables.listed_from(&chat, &outbox),
+                    "{chat:?} has a segment that is not listed"
+                );
                 assert!(end <= outbox.known, "{chat:?} archives only older replies");
                 reply_segments += 1;
             }

@@ -144,8 +144,12 @@ impl Machine {
             let entries = self.outbox(prefix, &chat.chat, 0, usize::MAX);
             let numbers = entries.iter().map(|entry| entry.number);
             let first = entries.first().map_or(outbox.first, |entry| entry.number);
-            assert!((outbox.listed_from()..=outbox.first).contains(&first), "{chat:?}");
-            assert!(numbers.eq(first..=outbox.last), "{chat:?} has no gap");
+            let listed_from = self.tables.listed_from(&chat.clone().into(), &outbox);
+            assert!((listed_from..=outbox.first).contains(&first), "{chat:?}");
+            // A restore leaves a gap among the archived replies.
+            let gapless = if self.floor() == 0 { first } else { outbox.first };
+            let numbers = numbers.skip_while(|number| *number < gapless);
+            assert!(numbers.eq(gapless..=outbox.last), "{chat:?} has no gap");
             let next = entries.iter().find(|entry| entry.number > outbox.sent);
             assert!(next.is_none_or(|entry| entry.unsent), "{chat:?} waits for a send");
             match outbox.owner {

@@ -111,7 +111,7 @@ mod tests {
     /// A new table needs a higher level, as a new command does: an older program refuses its records.
     #[test]
     fn m5_every_table_is_counted_in_the_level() {
-        let known: Vec<u8> = (1..=19).chain(21..=27).collect();
+        let known: Vec<u8> = (1..=19).chain(21..=28).collect();
         assert_eq!(
             (Tables::TAGS, LEVEL),
             (&known[..], 9),

@@ -15,7 +15,7 @@ pub const LEVEL_LOWEST: u32 = 1;
 /// | 6 | `Op::Begin`, `EndReason::GivenUp`; ends of processes count for messages; message ids are their chat's; table 24 |
 /// | 7 | `Op::Reassign`, `Op::GiveUp` |
 /// | 8 | replies in doubt are recorded; table 25 |
-/// | 9 | sent replies and their ids are archived; tables 26, 27 |
+/// | 9 | sent replies and their ids are archived; a restore sets a floor for all counters; tables 26 to 28 |
 pub const LEVEL: u32 = 9;
 
 /// From this level on, a session that has much ends in slices.
@@ -36,6 +36,9 @@ pub(crate) const LEVEL_REASSIGN: u32 = 7;
 
 /// From this level on, every node repairs and collects its stored files without a bot.
 pub(crate) const LEVEL_FILE_REPAIR: u32 = 9;
+
+/// From this level on, new namespaces and replies are numbered above the floor that a restore has set.
+pub(crate) const LEVEL_RESTORED: u32 = 9;
 
 /// From this level on, the state says which replies may have gone out already.
 pub(crate) const LEVEL_DOUBTS: u32 = 8;

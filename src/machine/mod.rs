@@ -22,6 +22,7 @@
 //! | `unsent` | replies that wait, and which of them may have gone out |
 //! | `archive`, `segment` | sent replies and their ids, packed on disk |
 //! | `rekey` | a chat's key that changes |
+//! | `restored` | how counters continue after a restore |
 //! | `files` | the rows of stored files |
 //! | `views` | the reading side |
 //! | `table`, `shard`, `tables`, `index`, `digest_set` | how the state is kept |
@@ -62,6 +63,7 @@ pub(crate) mod queues;
 pub(crate) mod records;
 pub(crate) mod rekey;
 pub(crate) mod reply;
+pub(crate) mod restored;
 pub(crate) mod rows;
 pub(crate) mod segment;
 pub(crate) mod session_reaper;

@@ -1,6 +1,7 @@
 //! Outboxes: what a chat was told, in order, and who has yet to send it (guarantee G3).
 //!
-//! Entries of a chat are numbered from 1 without gaps. `first..=last` are listed; those above `sent`
+//! Entries of a chat are numbered from 1, without gaps except after a [restore](super::restored).
+//! `first..=last` are listed; those above `sent`
 //! wait to be sent, one after another, by one session: the outbox's *owner*. It stays the same while
 //! anything is unsent, so sends of a later turn queue behind those of an earlier one (guarantee E2). An
 //! entry that only has to be listed counts as sent once those before it are.
@@ -104,6 +105,7 @@ impl Machine {
             return None;
         }
         let mut outbox = found.unwrap_or(Outbox { first: 1, known: 1, ..Outbox::default() });
+        self.lift_outbox(name, &mut outbox);
         if outbox.ids() == SEARCHED_IDS_MAX {
             self.index.send_ids.extend(self.tables.known_ids(name, &outbox));
         }
@@ -317,7 +319,7 @@ impl Machine {
         bytes: usize,
     ) -> Fetch<Vec<OutboxEntry>> {
         let Some(outbox) = self.tables.outboxes.get(chat) else { return Fetch::Ready(Vec::new()) };
-        let from = after.saturating_add(1).max(outbox.listed_from());
+        let from = after.saturating_add(1).max(self.tables.listed_from(chat, &outbox));
         // Takes `count` entries of `len` bytes if there is room for any.
         let mut room = (limit, bytes.max(1));
         let mut take = |count: u64, len: usize| {

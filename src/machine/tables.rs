@@ -380,6 +380,8 @@ tables! {
     26 archived_ids: PagedTable<Segment<{ segment::IDS }>>;
     /// Older replies that are listed.
     27 archived_replies: PagedTable<Segment<{ segment::REPLIES }>>;
+    /// The number above which all counters continue; one record, once the state has been restored.
+    28 floors: SortedTable<(), u64>, 1;
 }
 
 impl Tables {

@@ -51,7 +51,8 @@ pub use admin::messages::{
     ReplaceAnswer, ReplaceRequest, SnapshotAnswer, YieldAnswer, YieldRequest,
 };
 pub use admin::status::{LeadStatus, NodeStatus, Readiness, SessionStatus, Status, TurnCounts};
-pub use backup::{Restored, known_peers, recover, restore, verify as verify_backup};
+pub use backup::restore::{Restored, known_peers, recover, restore};
+pub use backup::verify as verify_backup;
 pub use error::NodeError;
 pub use node::Node;
 pub use node::options::{NodeLimits, NodeOptions, Start, Timing};

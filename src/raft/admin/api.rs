@@ -10,6 +10,7 @@ use axum::body::Body;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde::Serialize;
@@ -22,8 +23,10 @@ use super::messages::{
 };
 use super::report::StatusReport;
 use super::status::{ASK, NodeStatus};
+use crate::group::file_records::{self, FileKey};
 use crate::machine::Machine;
-use crate::raft::backup::write as write_backup;
+use crate::raft::backup::{MISSING_HEADER, write as write_backup};
+use crate::raft::blobs::fetch::Fetcher;
 use crate::raft::blobs::report::FileReport;
 use crate::raft::member::{Leader, Member};
 use crate::raft::membership::change::{Applicant, MembershipError};
@@ -109,7 +112,7 @@ async fn wait_for_files(
 }
 
 /// A copy of the whole group as this node has it, written to its disk first.
-async fn backup(State(inner): State<Arc<NodeState>>) -> Result<Body, Problem> {
+async fn backup(State(inner): State<Arc<NodeState>>) -> Result<impl IntoResponse, Problem> {
     let failed = |error: std::io::Error| {
         let why = format!("failed to write the backup: {error}");
         Problem::new(StatusCode::INSUFFICIENT_STORAGE, "no_copy", why)
@@ -132,8 +135,13 @@ async fn backup(State(inner): State<Arc<NodeState>>) -> Result<Body, Problem> {
     let (path, root) = (member.incoming_snapshot().map_err(failed)?, inner.options.dir.clone());
     let (disk, last) = (member.disk.clone(), member.state.snapshot());
     let (meta, state) = member.state.snapshot_meta();
+    let rows = member.state.read(Machine::file_rows).as_of(&state);
+    let runtime = tokio::runtime::Handle::current();
     let written = crate::env::off_thread(move || {
-        let bytes = last.map_or(0, |(_, bytes)| bytes) + bytes_below(&root.join("blobs"));
+        let records = file_records::list(&rows);
+        let files = records.iter().map(|record| record.bytes).sum::<u64>();
+        let bytes =
+            last.map_or(0, |(_, bytes)| bytes) + files.max(bytes_below(&root.join("blobs")));
         if !disk.bears("a backup", bytes) {
             return Err(std::io::Error::other(format!(
                 "the backup needs about {} MiB, more than this node has free; free some disk \
@@ -141,14 +149,29 @@ async fn backup(State(inner): State<Arc<NodeState>>) -> Result<Body, Problem> {
                 bytes.div_ceil(1 << 20)
             )));
         }
-        let written = write_backup(&path, &root, &meta, &state);
-        let file = written.and_then(|()| std::fs::File::open(&path));
+        let fetcher = Fetcher::new(&inner, &member);
+        let load = |key: &FileKey| {
+            let loaded = runtime.block_on(inner.stop.run_until_cancelled(fetcher.load(key)))?;
+            loaded
+                .inspect_err(|error| tracing::debug!(%key, %error, "failed to read a file"))
+                .ok()?
+        };
+        let written = write_backup(&path, (&meta, &state), records, load);
+        let file = written.and_then(|missing| Ok((std::fs::File::open(&path)?, missing)));
         // What has it open reads it to its end.
         let _ = std::fs::remove_file(&path);
         file
     });
-    let file = written.await.map_err(std::io::Error::other).map_err(failed)?.map_err(failed)?;
-    Ok(Body::from_stream(chunks(tokio::fs::File::from_std(file))))
+    let (file, missing) =
+        written.await.map_err(std::io::Error::other).map_err(failed)?.map_err(failed)?;
+    if !missing.is_empty() {
+        let names = file_records::names(missing.iter());
+        tracing::error!(
+            "a backup is incomplete because no reachable node has these files: {names}"
+        );
+    }
+    let body = Body::from_stream(chunks(tokio::fs::File::from_std(file)));
+    Ok(([(MISSING_HEADER, missing.len().to_string())], body))
 }
 
 fn taken<T>(body: Result<Json<T>, JsonRejection>) -> Result<T, Problem> {

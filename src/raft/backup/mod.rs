@@ -1,84 +1,92 @@
-//! Copies of a whole group, and the ways back from them.
+//! Backups of a whole cluster, and the two ways to start a new cluster from old data.
 //!
 //! ```text
-//!   "botmesh backup 1" · files: (name length u16 · name · length u64 · bytes)* · 0 u16 · a snapshot
+//!   "botmesh backup 1" · files: (name length u16 · "p-PREFIX/DIGEST" · length u64 · bytes)* · 0 u16 · a snapshot
 //! ```
 //!
-//! Problem: a member that is set back to a copy has forgotten what it promised since, and its group refuses it. So
-//! nothing is ever put back into a group. Idea: a copy becomes the first and only member of a *new* group, with an
-//! id of its own, in which others join as ever. The same is done with the directory of a member that is left over
-//! where a majority is lost for good.
+//! A file's digest covers its bytes, and the snapshot has a checksum. The snapshot also holds the record of every file
+//! that the cluster needs, so it serves as the manifest: it reveals a missing file and a corrupt name (guarantee S4).
+//!
+//! A member that is set back to a backup has forgotten its later promises, so data never goes back into a cluster.
+//! It becomes the only member of a new cluster, which other nodes then join.
 
 pub(crate) mod restore;
+mod seed;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
-use crate::group::BlobId;
+use bytes::Bytes;
+
+use crate::group::file_records::{self, FileKey, FileRecord};
+use crate::group::{BLOB_BYTES_MAX, BlobId};
 use crate::machine::{Frozen, Machine};
+use crate::permissions;
+use crate::raft::blobs::files::BlobFiles;
 use crate::raft::storage::state::batching::Waits;
 use crate::raft::storage::state::spill::Spill;
 use crate::raft::storage::{files, large_file, snapshot};
 use crate::raft::types::SnapshotMeta;
-
-pub use restore::{Restored, known_peers, recover, restore};
+use crate::types::Prefix;
 
 const MAGIC: &[u8; 16] = b"botmesh backup 1";
-/// The longest name of a file: a prefix and a digest.
-const NAME_BYTES_MAX: usize = 1_024;
+/// The header of `GET /cluster/backup` that counts the files which the backup lacks.
+pub(crate) const MISSING_HEADER: &str = "botmesh-missing-files";
 
 fn invalid(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
-/// Writes a copy, synced: this state, and the files that lie beside it.
-pub(crate) fn write(to: &Path, root: &Path, meta: &SnapshotMeta, state: &Frozen) -> io::Result<()> {
-    large_file::write(to, |out| stream(out, root, meta, state))
+fn name_of(key: &FileKey) -> String {
+    format!("p-{key}")
 }
 
-fn stream(
-    out: &mut impl Write,
-    root: &Path,
-    meta: &SnapshotMeta,
-    state: &Frozen,
-) -> io::Result<()> {
-    out.write_all(MAGIC)?;
-    each_blob(&root.join("blobs"), |name, path| {
-        let mut file = File::open(path)?;
-        let length = u16::try_from(name.len()).map_err(io::Error::other)?;
-        out.write_all(&length.to_le_bytes())?;
-        out.write_all(name.as_bytes())?;
-        let bytes = file.metadata()?.len();
-        out.write_all(&bytes.to_le_bytes())?;
-        match io::copy(&mut Read::by_ref(&mut file).take(bytes), out)? == bytes {
-            true => Ok(()),
-            false => Err(invalid("a file was truncated while it was being copied")),
+/// Writes and syncs a backup of a state and the files of its `records`. Returns the files that `load` did not find.
+pub(crate) fn write(
+    to: &Path,
+    (meta, state): (&SnapshotMeta, &Frozen),
+    records: Vec<FileRecord>,
+    mut load: impl FnMut(&FileKey) -> Option<Bytes>,
+) -> io::Result<Vec<FileKey>> {
+    let mut missing = Vec::new();
+    large_file::write(to, |out| {
+        out.write_all(MAGIC)?;
+        for FileRecord { key, .. } in records {
+            let Some(content) = load(&key) else {
+                missing.push(key);
+                continue;
+            };
+            let name = name_of(&key);
+            out.write_all(&u16::try_from(name.len()).map_err(io::Error::other)?.to_le_bytes())?;
+            out.write_all(name.as_bytes())?;
+            out.write_all(&(content.len() as u64).to_le_bytes())?;
+            out.write_all(&content)?;
         }
+        out.write_all(&0_u16.to_le_bytes())?;
+        snapshot::stream(out, meta, state)
     })?;
-    out.write_all(&0_u16.to_le_bytes())?;
-    snapshot::stream(out, meta, state)
+    Ok(missing)
 }
 
-/// Calls this for each file that is whole, by its name: `p-PREFIX/DIGEST`.
-fn each_blob(blobs: &Path, mut with: impl FnMut(&str, &Path) -> io::Result<()>) -> io::Result<()> {
-    let Ok(prefixes) = fs::read_dir(blobs) else { return Ok(()) };
-    for prefix in prefixes {
-        let prefix = prefix?;
-        for file in fs::read_dir(prefix.path())? {
-            let file = file?;
-            let name = file.file_name().to_string_lossy().into_owned();
-            if name.parse::<BlobId>().is_ok() {
-                let name = format!("{}/{name}", prefix.file_name().to_string_lossy());
-                with(&name, &file.path())?;
-            }
-        }
+/// A backup that has passed verification.
+pub(crate) struct Contents {
+    pub(crate) meta: SnapshotMeta,
+    pub(crate) machine: Machine,
+    /// The files that the state refers to and the backup lacks.
+    pub(crate) missing: Vec<FileKey>,
+}
+
+impl Contents {
+    /// Returns the index of the last log entry in the backup.
+    pub(crate) fn last(&self) -> u64 {
+        self.meta.last_log_id.map_or(0, |last| last.index)
     }
-    Ok(())
 }
 
-/// Reads a copy whole and checks it; its files go into this directory, where one is named.
-pub(crate) fn read(from: &Path, root: Option<&Path>) -> io::Result<(SnapshotMeta, Machine)> {
+/// Reads and verifies a whole backup. If `root` is given, the files are written to that data directory.
+pub(crate) fn read(from: &Path, root: Option<&Path>) -> io::Result<Contents> {
     let spill = Spill::new(root.or(from.parent()).unwrap_or(Path::new("")), &Waits::default());
     let mut from = BufReader::with_capacity(1 << 18, File::open(from)?);
     let mut magic = [0; MAGIC.len()];
@@ -89,10 +97,18 @@ pub(crate) fn read(from: &Path, root: Option<&Path>) -> io::Result<(SnapshotMeta
              wrote it",
         ));
     }
-    read_files(&mut from, root).and_then(|()| snapshot::read(from, spill)).map_err(damaged)
+    let store = root.map(BlobFiles::new);
+    let included = read_files(&mut from, store.as_ref()).map_err(damaged)?;
+    let (meta, machine) = snapshot::read(from, spill).map_err(damaged)?;
+    let missing = find_missing(&machine, &included, store.as_ref()).map_err(damaged)?;
+    if let Some(blobs) = root.map(|root| root.join("blobs")).filter(|blobs| blobs.exists()) {
+        fs::read_dir(&blobs)?.try_for_each(|dir| files::sync_dir(&dir?.path()))?;
+        files::sync_dir(&blobs)?;
+    }
+    Ok(Contents { meta, machine, missing })
 }
 
-/// Adds the way out, where the fault is the copy's.
+/// Adds advice to an error that the backup itself caused.
 fn damaged(error: io::Error) -> io::Error {
     use io::ErrorKind::{InvalidData, UnexpectedEof};
     if snapshot::is_newer(&error) || !matches!(error.kind(), InvalidData | UnexpectedEof) {
@@ -103,45 +119,72 @@ fn damaged(error: io::Error) -> io::Error {
     ))
 }
 
-fn read_files(from: &mut impl Read, root: Option<&Path>) -> io::Result<()> {
+fn parse_name(name: &[u8]) -> Option<FileKey> {
+    let text = std::str::from_utf8(name).ok()?;
+    let (prefix, digest) = text.strip_prefix("p-")?.split_once('/')?;
+    let key = FileKey { prefix: Prefix::new(prefix).ok()?, id: digest.parse().ok()? };
+    // A flipped bit can turn a digit of the digest into upper case, which parses as well.
+    (name_of(&key) == text).then_some(key)
+}
+
+fn read_files(from: &mut impl Read, store: Option<&BlobFiles>) -> io::Result<BTreeSet<FileKey>> {
+    let mut included = BTreeSet::new();
     loop {
         let mut length = [0; 2];
         from.read_exact(&mut length)?;
-        let length = usize::from(u16::from_le_bytes(length));
-        if length == 0 {
-            return Ok(());
+        let mut name = vec![0; usize::from(u16::from_le_bytes(length))];
+        if name.is_empty() {
+            return Ok(included);
         }
-        let mut name = vec![0; length.min(NAME_BYTES_MAX)];
         from.read_exact(&mut name)?;
+        let key = parse_name(&name).ok_or_else(|| invalid("a stored file has an invalid name"))?;
         let mut bytes = [0; 8];
         from.read_exact(&mut bytes)?;
-        let bytes = u64::from_le_bytes(bytes);
-        let name = String::from_utf8(name)
-            .map_err(|_| invalid("a file name in the backup is not valid UTF-8"))?;
-        let (prefix, digest) = name
-            .split_once('/')
-            .ok_or_else(|| invalid("a file name in the backup has no namespace"))?;
-        let digest: BlobId = digest
-            .parse()
-            .map_err(|_| invalid("a file name in the backup has an invalid digest"))?;
-        // It is not to lead out of the directory.
-        if !prefix.starts_with("p-") || prefix.contains('/') {
-            return Err(invalid("a file name in the backup has an invalid namespace"));
+        let bytes = u64::from_le_bytes(bytes).min(BLOB_BYTES_MAX as u64 + 1);
+        let mut content = vec![0; bytes as usize];
+        from.read_exact(&mut content)?;
+        if BlobId::of(&content) != key.id {
+            return Err(invalid(&format!("the stored file {key} does not match its digest")));
         }
-        let mut content = Vec::new();
-        from.by_ref().take(bytes).read_to_end(&mut content)?;
-        if BlobId::of(&content) != digest {
-            return Err(invalid("a file in the backup does not match its digest"));
+        if let Some(store) = store {
+            write_file(store, &key, &content)?;
         }
-        if let Some(root) = root {
-            let dir = root.join("blobs").join(prefix);
-            fs::create_dir_all(&dir)?;
-            let path = dir.join(digest.to_string());
-            fs::write(&path, &content)?;
-            File::open(&path)?.sync_all()?;
-            files::sync_dir(&dir)?;
+        included.insert(key);
+    }
+}
+
+fn write_file(store: &BlobFiles, key: &FileKey, content: &[u8]) -> io::Result<()> {
+    let path = store.path(key);
+    path.parent().map_or(Ok(()), permissions::create_dir_all)?;
+    let mut file = permissions::create(&path)?;
+    file.write_all(content)?;
+    file.sync_all()
+}
+
+/// Compares the included files with the state's records.
+fn find_missing(
+    machine: &Machine,
+    included: &BTreeSet<FileKey>,
+    store: Option<&BlobFiles>,
+) -> io::Result<Vec<FileKey>> {
+    let prefixes: BTreeSet<&Prefix> = included.iter().map(|key| &key.prefix).collect();
+    let mut missing = Vec::new();
+    for FileRecord { key, .. } in file_records::list(&machine.file_rows()) {
+        if included.contains(&key) {
+            continue;
+        }
+        let mut copies = prefixes.iter().map(|prefix| FileKey::new(prefix, key.id));
+        match (copies.find(|copy| included.contains(copy)), store) {
+            (None, _) => missing.push(key),
+            (Some(copy), _) if machine.prefix_id(&copy.prefix).is_none() => {
+                return Err(invalid(&format!("the stored file {key} is in the wrong namespace")));
+            }
+            // Another namespace has the same file.
+            (Some(copy), Some(store)) => write_file(store, &key, &fs::read(store.path(&copy))?)?,
+            (Some(_), None) => {}
         }
     }
+    Ok(missing)
 }
 
 /// Verifies a backup file and returns the index of the last log entry that it includes.
@@ -150,6 +193,5 @@ fn read_files(from: &mut impl Read, root: Option<&Path>) -> io::Result<()> {
 ///
 /// Fails if the file cannot be read, is corrupt or was written by a newer version.
 pub fn verify(path: &Path) -> io::Result<u64> {
-    let (meta, _) = read(path, None)?;
-    Ok(meta.last_log_id.map_or(0, |last| last.index))
+    Ok(read(path, None)?.last())
 }

@@ -1,25 +1,26 @@
-//! A directory that is the first and only member of a group of its own.
+//! Turns a backup, or a surviving member's directory, into the first node of a new cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fs, io};
 
-use openraft::Membership;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 
-use crate::env;
-use crate::machine::{Batch, BatchReply, Effect, Frozen, Machine};
+use super::Contents;
+use super::seed::seed;
+use crate::group::file_records::FileKey;
+use crate::machine::{Batch, BatchReply, Effect, Machine};
+use crate::permissions;
 use crate::raft::error::NodeError;
 use crate::raft::node::shared::blocking;
 use crate::raft::proposals::applied::ApplyHook;
-use crate::raft::storage::data_dir::{DataDir, Identity, KnownPeer};
-use crate::raft::storage::files::OpenError;
+use crate::raft::storage::data_dir::{DataDir, KnownPeer, take_lock};
+use crate::raft::storage::files::{self, OpenError};
 use crate::raft::storage::log::{LogOptions, LogStore};
-use crate::raft::storage::snapshot::Snapshots;
+use crate::raft::storage::replacement::{self, RECOVER_DRAFT, RESTORE_DRAFT};
 use crate::raft::storage::state::{StateOptions, StateStore};
-use crate::raft::types::{Peer, SnapshotMeta, StoredMembership, Vote};
-use crate::types::NodeId;
+use crate::raft::types::LogId;
 
 /// Entries applied at once.
 const PAGE: u64 = 1_024;
@@ -39,110 +40,230 @@ fn failed(dir: &Path, doing: &'static str) -> impl FnOnce(io::Error) -> NodeErro
     move |error| NodeError::Open(OpenError::io(dir, doing)(error))
 }
 
-/// A name beside a directory: what is made there takes its place when it is whole.
-fn beside(dir: &Path, what: &str) -> PathBuf {
-    let name = dir.file_name().unwrap_or_default().to_string_lossy();
-    dir.with_file_name(format!("{name}.{what}"))
+fn no_data() -> NodeError {
+    NodeError::Options("there is no data to restore: the log is empty".to_owned())
 }
 
-/// A directory that is being made. Unless it has been given its name, nothing of it stays.
-struct Draft(PathBuf);
+fn no_member(dir: &Path) -> NodeError {
+    let dir = dir.display();
+    NodeError::Options(format!("{dir} does not belong to a cluster member; check --dir"))
+}
 
-impl Draft {
-    fn new(path: PathBuf) -> Result<Self, NodeError> {
-        // One that was killed has left its own.
-        let _ = fs::remove_dir_all(&path);
-        fs::create_dir_all(&path).map_err(failed(&path, "creating the directory"))?;
-        Ok(Self(path))
+/// Makes a draft private, and gives it to the owner of the data directory.
+fn hand_over(dir: &Path, draft: &Path) -> io::Result<()> {
+    // A file system without modes is still usable, and the node warns about it.
+    let _ = permissions::restrict_tree(draft);
+    replacement::give_to_owner(dir, draft)
+}
+
+/// A locked directory that a restore writes to. Unless the restore completes, it is left as it was found.
+struct Target {
+    dir: PathBuf,
+    was_created: bool,
+    is_complete: bool,
+    _lock: File,
+}
+
+impl Target {
+    fn claim(dir: &Path) -> Result<Self, NodeError> {
+        let check_empty = || match replacement::obstacle_to_restore(dir) {
+            Ok(None) => Ok(()),
+            Ok(Some(name)) => Err(NodeError::Options(format!(
+                "{} is not empty: it contains {}; choose a new --dir or move its contents away",
+                dir.display(),
+                name.display()
+            ))),
+            Err(error) => Err(failed(dir, "reading the directory")(error)),
+        };
+        let was_created = !dir.exists();
+        let created = permissions::create_dir_all(dir)
+            .and_then(|()| if was_created { files::sync_dir(&dir.join("..")) } else { Ok(()) });
+        created.map_err(failed(dir, "creating the directory"))?;
+        check_empty()?;
+        let lock = take_lock(dir, "restore")?;
+        // Another process may have had the lock meanwhile.
+        check_empty()?;
+        let target = Self { dir: dir.to_owned(), was_created, is_complete: false, _lock: lock };
+        replacement::give_to_owner(dir, &dir.join("lock"))
+            .and_then(|()| replacement::discard_restore(dir))
+            .and_then(|()| files::create_dir(&target.draft()))
+            .and_then(|()| replacement::give_to_owner(dir, &target.draft()))
+            .map_err(failed(dir, "preparing the directory"))?;
+        Ok(target)
+    }
+
+    fn draft(&self) -> PathBuf {
+        self.dir.join(RESTORE_DRAFT)
     }
 }
 
-impl Drop for Draft {
+impl Drop for Target {
     fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
+        // The caller reports why the restore failed, and the next restore removes what is left.
+        if !self.is_complete && replacement::discard_restore(&self.dir).is_ok() {
+            let _ = fs::remove_file(self.dir.join("lock"));
+            if self.was_created {
+                let _ = fs::remove_dir(&self.dir);
+            }
+        }
+    }
+}
+
+/// A verified backup that is ready to become a data directory.
+pub(crate) struct Unpacked {
+    contents: Contents,
+    target: Target,
+}
+
+impl Unpacked {
+    pub(crate) async fn from_file(backup: &Path, dir: &Path) -> Result<Self, NodeError> {
+        let target = Target::claim(dir)?;
+        let backup = backup.to_owned();
+        blocking(move || {
+            let contents = super::read(&backup, Some(&target.draft()));
+            let contents = contents.map_err(OpenError::io(&backup, "reading the backup"))?;
+            Ok(Self { contents, target })
+        })
+        .await
+    }
+
+    /// Returns the members that the cluster had when the backup was taken.
+    pub(crate) fn members(&self) -> Vec<KnownPeer> {
+        let nodes = self.contents.meta.last_membership.membership().nodes();
+        let members = nodes.map(|(&node_id, peer)| KnownPeer {
+            node_id,
+            name: peer.name.clone(),
+            address: peer.address.clone(),
+        });
+        members.collect()
+    }
+
+    /// Returns the stored files that the backup lacks.
+    pub(crate) fn missing(&self) -> &[FileKey] {
+        &self.contents.missing
+    }
+
+    pub(crate) async fn install(self, peer: (&str, &str)) -> Result<Restored, NodeError> {
+        let peers = self.members();
+        let Self { contents, mut target } = self;
+        let last = contents.meta.last_log_id.ok_or_else(no_data)?;
+        let cluster_id = seed(&target.draft(), last, contents.machine, peer).await?;
+        blocking(move || {
+            let (dir, draft) = (target.dir.clone(), target.draft());
+            let installed =
+                hand_over(&dir, &draft).and_then(|()| replacement::install(&dir, &draft));
+            target.is_complete = installed.is_ok();
+            drop(target);
+            installed.map_err(OpenError::io(&dir, "installing the restored data"))
+        })
+        .await?;
+        Ok(Restored { cluster_id: cluster_id.to_string(), last: last.index, peers })
     }
 }
 
 /// Creates a new cluster from a backup, with `dir` as the data directory of its first node. `peer`
 /// is that node's name and cluster address.
 ///
+/// `dir` may be a mount point or a symbolic link, and keeps its owner and mode. Unlike the `restore`
+/// subcommand, this function does not check that the old cluster has stopped.
+///
 /// # Errors
 ///
 /// Fails if `dir` exists and is not empty, or if the backup cannot be read.
 pub async fn restore(backup: &Path, dir: &Path, peer: (&str, &str)) -> Result<Restored, NodeError> {
-    let is_empty = fs::read_dir(dir).map_or(true, |mut found| found.next().is_none());
-    if !is_empty {
-        let why = format!(
-            "{} is not empty; choose a new --dir or move the directory away",
-            dir.display()
-        );
-        return Err(NodeError::Options(why));
-    }
-    let draft = Draft::new(beside(dir, "restoring"))?;
-    let (from, to) = (backup.to_owned(), draft.0.clone());
-    let (meta, machine) = env::off_thread(move || super::read(&from, Some(&to)))
-        .await
-        .map_err(|error| NodeError::Raft(error.to_string()))?
-        .map_err(failed(backup, "reading the backup"))?;
-    let restored = seed(&draft.0, &meta, &machine.freeze(), peer).await?;
-    let _ = fs::remove_dir(dir);
-    fs::rename(&draft.0, dir).map_err(failed(dir, "renaming the new data directory"))?;
-    Ok(restored)
+    Unpacked::from_file(backup, dir).await?.install(peer).await
 }
 
-/// Creates a new cluster from a surviving node after permanent quorum loss. `peer` is the node's
+/// Creates a new cluster from the data directory of a surviving member. `peer` is the new node's
 /// name and cluster address.
 ///
-/// The new cluster includes every entry in the node's log. The old data directory is kept next to
-/// the new one.
+/// The new cluster includes every entry in the node's log. The old data is kept in
+/// `DIR.before-recover`, or inside `dir` if it cannot be moved there.
 ///
 /// # Errors
 ///
-/// Fails if `dir` is in use or does not belong to a cluster member, or if the directory kept by an
-/// earlier recovery still exists.
+/// Fails if `dir` is in use or does not belong to a cluster member.
 pub async fn recover(dir: &Path, peer: (&str, &str)) -> Result<Restored, NodeError> {
-    let before = beside(dir, "before-recover");
-    if before.exists() {
-        let why =
-            format!("{} is left over from an earlier recovery; move it away", before.display());
-        return Err(NodeError::Options(why));
-    }
-    let (opened, peers) = {
-        let root = dir.to_owned();
-        let open = move || -> Result<_, OpenError> {
-            let dir = DataDir::open(&root, "recover")?;
-            let Some(identity) = dir.identity() else { return Ok(None) };
-            let log = LogStore::open(&dir, LogOptions::default())?;
-            let options = StateOptions { saves: true, ..StateOptions::default() };
-            let state = StateStore::open(&dir, &log, options, Arc::new(Nobody), None)?;
-            Ok(Some((log, state, identity)))
-        };
-        let opened = blocking(open).await?;
-        let Some((log, state, identity)) = opened else {
-            let why = format!("{} does not belong to a cluster member", dir.display());
-            return Err(NodeError::Options(why));
-        };
-        ((log, state), identity.peers)
-    };
-    let (log, state) = opened;
-    let (meta, frozen) =
-        whole(log.clone(), state.clone()).await.map_err(failed(dir, "reading the log"))?;
+    Ok(recover_keeping(dir, peer).await?.0)
+}
+
+/// Like [`recover`], and also returns where the old data is.
+pub(crate) async fn recover_keeping(
+    dir: &Path,
+    peer: (&str, &str),
+) -> Result<(Restored, Option<PathBuf>), NodeError> {
+    let root = dir.to_owned();
+    // The outer error is that of the thread.
+    let member = blocking(move || Ok(Survivor::open(&root))).await??;
+    let peers = member.data.identity().ok_or_else(|| no_member(dir))?.peers;
+    let data = member.data.clone();
+    let (log, state) = blocking(move || {
+        let log = LogStore::open(&data, LogOptions::default())?;
+        let options = StateOptions { saves: true, ..StateOptions::default() };
+        let state = StateStore::open(&data, &log, options, Arc::new(Nobody), None)?;
+        Ok((log, state))
+    })
+    .await?;
+    let replayed = replay(log.clone(), state.clone()).await;
     state.close().await;
     log.close().await;
     drop((log, state));
-    let draft = Draft::new(beside(dir, "recovering"))?;
-    let restored = seed(&draft.0, &meta, &frozen, peer).await?;
-    fs::rename(dir, &before).map_err(failed(dir, "renaming the old data directory"))?;
-    fs::rename(&draft.0, dir).map_err(failed(dir, "renaming the new data directory"))?;
-    if before.join("blobs").exists() {
-        fs::rename(before.join("blobs"), dir.join("blobs"))
-            .map_err(failed(dir, "moving the stored files"))?;
-    }
-    Ok(Restored { peers, ..restored })
+    let (last, machine) = replayed.map_err(failed(dir, "reading the log"))?;
+    let last = last.ok_or_else(no_data)?;
+
+    let draft = dir.join(RECOVER_DRAFT);
+    files::create_dir(&draft)
+        .and_then(|()| replacement::give_to_owner(dir, &draft))
+        .map_err(failed(&draft, "creating the directory"))?;
+    let cluster_id = seed(&draft, last, machine, peer).await?;
+    let before = blocking(move || {
+        let dir = member.data.root();
+        let before = replacement::give_member_entries_to_owner(dir)
+            .and_then(|()| hand_over(dir, &draft))
+            .and_then(|()| replacement::commit_recovery(dir));
+        let before = before.map_err(OpenError::io(dir, "installing the recovered data"))?;
+        Ok(before.map(|before| move_beside(dir, before)))
+    })
+    .await?;
+    Ok((Restored { cluster_id: cluster_id.to_string(), last: last.index, peers }, before))
 }
 
-/// The state after the last entry of a log, whoever knows that entry besides.
-async fn whole(mut log: LogStore, mut state: StateStore) -> io::Result<(SnapshotMeta, Frozen)> {
+/// Moves the old data to `DIR.before-recover` if that name is free and on the same file system. Returns where it is.
+fn move_beside(dir: &Path, before: PathBuf) -> PathBuf {
+    let Some(name) = dir.file_name() else { return before };
+    let beside = dir.with_file_name(format!("{}.before-recover", name.display()));
+    if !beside.exists() && fs::rename(&before, &beside).is_ok() { beside } else { before }
+}
+
+/// The locked directory of a member. Opening it writes files, which are returned to the directory's owner afterwards.
+struct Survivor {
+    data: DataDir,
+}
+
+impl Survivor {
+    fn open(dir: &Path) -> Result<Self, NodeError> {
+        if !dir.join("identity").exists() && !replacement::is_recovery_pending(dir) {
+            return Err(no_member(dir));
+        }
+        let member = Self { data: DataDir::open(dir, "recover")? };
+        replacement::give_member_entries_to_owner(dir)
+            .map_err(failed(dir, "restoring the owner"))?;
+        Ok(member)
+    }
+}
+
+impl Drop for Survivor {
+    fn drop(&mut self) {
+        let dir = self.data.root();
+        let removed = replacement::remove(&dir.join(RECOVER_DRAFT));
+        if let Err(error) = removed.and(replacement::give_member_entries_to_owner(dir)) {
+            tracing::warn!(%error, "failed to clean up {}", dir.display());
+        }
+    }
+}
+
+/// Applies the whole log, committed or not. Returns its last entry and the resulting state.
+async fn replay(mut log: LogStore, mut state: StateStore) -> io::Result<(Option<LogId>, Machine)> {
     let last = log.get_log_state().await?.last_log_id.map_or(0, |last| last.index);
     let (applied, _) = state.applied_state().await?;
     let mut next = applied.map_or(0, |applied| applied.index + 1);
@@ -153,54 +274,7 @@ async fn whole(mut log: LogStore, mut state: StateStore) -> io::Result<(Snapshot
         state.apply(futures_util::stream::iter(entries)).await?;
         next = end + 1;
     }
-    Ok(state.snapshot_meta())
-}
-
-/// Writes a directory that knows this state and nobody else.
-async fn seed(
-    root: &Path,
-    was: &SnapshotMeta,
-    state: &Frozen,
-    (name, address): (&str, &str),
-) -> Result<Restored, NodeError> {
-    let Some(last) = was.last_log_id else {
-        return Err(NodeError::Options(
-            "there is no data to restore: no log entry has been applied".to_owned(),
-        ));
-    };
-    // Ids grow with the log, so that none is given twice.
-    let node_id: NodeId = last.index + 1;
-    let (path, state) = (root.to_owned(), state.clone());
-    let (name, address) = (name.to_owned(), address.to_owned());
-    let opened = blocking(move || -> Result<_, OpenError> {
-        let dir = DataDir::open(&path, "restore")?;
-        let nonce = dir.boot().join_nonce.as_u128();
-        let peer = Peer { name: name.clone(), address, nonce, replaces: None };
-        let nodes = BTreeMap::from([(node_id, peer)]);
-        let members = Membership::new(vec![BTreeSet::from([node_id])], nodes).map_err(|error| {
-            OpenError::io(&path, "setting the membership")(io::Error::other(error))
-        })?;
-        let meta = SnapshotMeta {
-            last_log_id: Some(last),
-            last_membership: StoredMembership::new(Some(last), members),
-        };
-        let written = Snapshots::open(&path, None)?.build(&meta, &state);
-        written.map_err(OpenError::io(&path, "writing the state"))?;
-        let identity = Identity { cluster_id: env::uuid(), node_id, name, peers: Vec::new() };
-        let cluster_id = identity.cluster_id;
-        dir.stamp(identity)?;
-        Ok((LogStore::open(&dir, LogOptions::default())?, cluster_id))
-    });
-    let (mut log, cluster_id) = opened.await?;
-    let term = last.leader_id.term;
-    let written = async {
-        // As one that was sent a snapshot; and the next term is greater than any there was.
-        log.purge(last).await?;
-        log.save_vote(&Vote::new(term, node_id)).await
-    };
-    written.await.map_err(failed(root, "creating the log"))?;
-    log.close().await;
-    Ok(Restored { cluster_id: cluster_id.to_string(), last: last.index, peers: Vec::new() })
+    Ok((state.snapshot_meta().0.last_log_id, state.read(Machine::clone)))
 }
 
 /// Returns the other cluster members recorded in a data directory.
@@ -209,18 +283,11 @@ async fn seed(
 ///
 /// Fails if `dir` is in use or does not belong to a cluster member.
 pub fn known_peers(dir: &Path) -> Result<Vec<KnownPeer>, NodeError> {
-    if !dir.join("identity").exists() {
-        let why = format!(
-            "{} does not belong to a cluster member; pass the node's data directory with --dir",
-            dir.display()
-        );
-        return Err(NodeError::Options(why));
-    }
-    let identity = DataDir::open(dir, "recover")?.identity();
+    let identity = Survivor::open(dir)?.data.identity();
     Ok(identity.map_or_else(Vec::new, |identity| identity.peers))
 }
 
-/// Nobody waits for an answer.
+/// Discards the replies and effects of replayed entries.
 #[derive(Debug)]
 struct Nobody;
 

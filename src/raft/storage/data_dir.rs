@@ -42,7 +42,7 @@ use super::files::{OpenError, load, store};
 use super::lock_record::Occupancy;
 use super::marker::Marker;
 use super::origin::Origin;
-use super::{files, origin};
+use super::{files, origin, replacement};
 use crate::codec::Kind;
 use crate::env;
 use crate::permissions;
@@ -137,6 +137,7 @@ impl DataDir {
         files::create_dir(root).map_err(OpenError::io(root, "creating the data directory"))?;
         let lock = take_lock(root, holder)?;
         origin::check(root)?;
+        replacement::settle(root)?;
         permissions::restrict_data_dir(root);
 
         let boot_path = root.join("boot");
@@ -358,7 +359,7 @@ impl DataDir {
 }
 
 /// Takes the flock, or says who has it.
-fn take_lock(root: &Path, holder: &str) -> Result<File, OpenError> {
+pub(crate) fn take_lock(root: &Path, holder: &str) -> Result<File, OpenError> {
     let path = root.join("lock");
     let mut file = permissions::open(File::options().create(true).read(true).write(true), &path)
         .map_err(OpenError::io(&path, "opening the lock"))?;

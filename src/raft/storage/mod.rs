@@ -21,6 +21,7 @@ pub(crate) mod lock_record;
 pub(crate) mod log;
 pub(crate) mod marker;
 pub(crate) mod origin;
+pub(crate) mod replacement;
 pub(crate) mod retention;
 pub(crate) mod sled_db;
 #[cfg(test)]

@@ -222,6 +222,7 @@ pub(crate) struct Peers {
     pub(crate) claims: Claims,
     /// One peer's boot is written at a time, and whoever waits for that holds no thread.
     recording: Arc<tokio::sync::Mutex<()>>,
+    warned_of_other_cluster: Mutex<Option<BootInstant>>,
 }
 
 impl Peers {
@@ -253,6 +254,7 @@ impl Peers {
             copied: watch::channel(None).0,
             claims: Claims::default(),
             recording: Arc::default(),
+            warned_of_other_cluster: Mutex::default(),
         })
     }
 
@@ -284,6 +286,7 @@ impl Peers {
     /// has to be [recorded](Peers::record) before anything of it is acted on.
     pub(crate) fn check(&self, header: &Header) -> Result<bool, Refusal> {
         if header.cluster != self.cluster {
+            self.warn_of_other_cluster(header);
             return Err(Refusal::WrongCluster { ours: self.cluster, theirs: header.cluster });
         }
         if header.to != self.id {
@@ -295,6 +298,19 @@ impl Peers {
         match self.dir.seen(header.from, header.boot, header.nonce) {
             Some(seen) => seen.map(|()| true).map_err(Refusal::from),
             None => Ok(false),
+        }
+    }
+
+    /// After a restore or recovery, this is how a surviving node of the old cluster shows.
+    fn warn_of_other_cluster(&self, header: &Header) {
+        let (now, mut warned) = (self.clock.now(), self.warned_of_other_cluster.lock());
+        if warned.is_none_or(|at| now - at >= Duration::from_secs(60)) {
+            *warned = Some(now);
+            tracing::warn!(
+                address = header.address, cluster = %header.cluster,
+                "a node of another cluster is contacting this node; if this cluster was restored \
+                 from that one, stop its nodes, or both clusters will process messages"
+            );
         }
     }
 
