@@ -91,6 +91,10 @@ fn refused(error: NodeError) -> Failure {
     let text = error.to_string();
     match error {
         NodeError::Open(OpenError::Newer { .. }) => Failure::TooOld(text),
+        NodeError::Open(OpenError::Quarantined { dir, why }) => Failure::Directory(format!(
+            "{} is corrupt: {why}; recover from another node's directory, or restore a backup",
+            dir.display()
+        )),
         NodeError::Open(_) => Failure::Directory(text),
         NodeError::Options(_) => Failure::Usage(text),
         _ => Failure::Other(text),

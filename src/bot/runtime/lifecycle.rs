@@ -180,7 +180,12 @@ async fn tend_files(runtime: Arc<Runtime>) {
             () = runtime.reached(Phase::Closing) => return,
             () = runtime.clock.sleep_until(next) => {}
         }
-        match runtime.store.tend_files().await {
+        let tended = tokio::select! {
+            biased;
+            () = runtime.reached(Phase::Closing) => return,
+            tended = runtime.store.tend_files() => tended,
+        };
+        match tended {
             Ok(()) => {}
             Err(StoreError::Unsupported { .. }) => return,
             Err(error) => tracing::debug!(%error, "file cleanup failed; retrying later"),

@@ -218,7 +218,8 @@ pub(crate) async fn blob(State(inner): State<Arc<NodeState>>, body: Body) -> Rpc
         BlobQuestion::Give { prefix, id, offset } => {
             let piece = on_disk(move || {
                 let key = FileKey { prefix, id };
-                if offset == 0 && !files.verify(&key)? {
+                // An unreadable copy is of no more use than a corrupt one.
+                if offset == 0 && !files.verify(&key).unwrap_or(false) {
                     return Ok(None);
                 }
                 files.piece(&key, offset, PIECE as u64)

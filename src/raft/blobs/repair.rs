@@ -145,7 +145,7 @@ impl Upkeep {
     /// Runs for as long as the node does.
     pub(crate) async fn run(self) {
         while !self.member.caught_up() || self.inner.member().is_err() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
         tokio::join!(
             self.repair_regularly(),
@@ -158,7 +158,8 @@ impl Upkeep {
         let clock = &self.member.clock;
         let (mut retry, mut warned) = (RETRY_AFTER, None::<BootInstant>);
         loop {
-            let began = clock.now();
+            let fetched = || self.inner.file_ledger.repaired.load(Ordering::Relaxed);
+            let (began, fetched_before) = (clock.now(), fetched());
             let repaired = self.repair().await;
             let (now, counts) = (clock.now(), self.member.peers.conditions.own_files());
             let pause = match repaired {
@@ -174,7 +175,9 @@ impl Upkeep {
                 Ok(()) if counts.unverified > 0 || !counts.is_synced() => Duration::from_millis(10),
                 Ok(()) => {
                     retry = RETRY_AFTER;
-                    ((now - began) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)
+                    let overhead =
+                        if fetched() == fetched_before { now - began } else { Duration::ZERO };
+                    (overhead * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)
                 }
             };
             // Being woken and timing out mean the same here.
