@@ -26,6 +26,9 @@ pub(crate) struct BackupArgs {
     /// File to write; it appears only after the backup is complete and verified
     #[arg(value_name = "FILE")]
     file: PathBuf,
+    /// Succeed even if stored files are missing on every reachable node
+    #[arg(long)]
+    allow_missing: bool,
     #[command(flatten)]
     pub(crate) call: CallArgs,
 }
@@ -111,7 +114,7 @@ pub(crate) async fn backup(settings: &Settings, args: &BackupArgs) -> Result<Str
         }
         Err(_) => "the node is writing the backup".to_owned(),
     };
-    let fetched = with_progress(progress, fetch(&client, &draft, &args.file)).await;
+    let fetched = with_progress(progress, fetch(&client, &draft, args)).await;
     if fetched.is_err() {
         // There may be none yet.
         let _ = std::fs::remove_file(&draft);
@@ -127,14 +130,14 @@ pub(crate) async fn backup(settings: &Settings, args: &BackupArgs) -> Result<Str
              cluster secret; store that separately{missing}"
         )
     };
-    if missing.is_empty() {
+    if missing.is_empty() || args.allow_missing {
         return Ok(text);
     }
     say(&text);
     Err(Failure::Other(format!(
         "the backup {shown} is incomplete: it lacks the stored files {}. Everything else can be \
          restored from it. Start any nodes that are down, or have the bot send the files again, \
-         and take another backup",
+         and take another backup; or pass --allow-missing to accept the loss",
         file_records::names(missing.iter())
     )))
 }
@@ -159,14 +162,15 @@ fn draft_of(file: &Path) -> PathBuf {
 }
 
 /// Downloads a backup to `draft`, verifies it and gives it its name.
-async fn fetch(client: &Client, draft: &Path, file: &Path) -> Result<Written, Failure> {
+async fn fetch(client: &Client, draft: &Path, args: &BackupArgs) -> Result<Written, Failure> {
+    let (file, allow_missing) = (&args.file, args.allow_missing);
     let bytes = client.download("/cluster/backup", draft).await?;
     let fault = |error: std::io::Error| Failure::Directory(format!("{}: {error}", file.display()));
     let (draft, mut file) = (draft.to_owned(), file.to_owned());
     let written = tokio::task::spawn_blocking(move || {
         let contents = raft::backup::read(&draft, None)?;
         // An incomplete backup must not replace one that may have the missing files.
-        if !contents.missing.is_empty() && file.exists() {
+        if !contents.missing.is_empty() && !allow_missing && file.exists() {
             file.as_mut_os_string().push(".incomplete");
         }
         files::rename(&draft, &std::path::absolute(&file)?)?;

@@ -26,6 +26,9 @@ pub const BLOB_BYTES_MAX: usize = 50 * 1024 * 1024;
 pub(crate) const UNNAMED_FOR: Duration = Duration::from_secs(3_600);
 
 /// The id of a stored file: the SHA-256 digest of its content.
+///
+/// The file is retained for as long as any stored value contains its id, either as the hexadecimal
+/// text that [`Display`](fmt::Display) writes or serialized as JSON.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BlobId([u8; 32]);
 

@@ -71,7 +71,7 @@ pub(crate) struct FileRecord {
     pub(crate) bytes: u64,
     revision: Revision,
     /// `None` if an earlier version wrote the record, so that it expires.
-    written_ms: Option<u64>,
+    pub(crate) written_ms: Option<u64>,
 }
 
 /// Returns when a record with this expiry was written, or `None` if an earlier version wrote it.
@@ -185,8 +185,20 @@ fn unreferenced(
                 digests.remove(candidate);
             }
         }
+        for id in value.split(|byte| *byte == b'[').skip(1).filter_map(serialized_id) {
+            digests.remove(id.to_string().as_bytes());
+        }
     })?;
     Ok(digests)
+}
+
+/// Parses the JSON form of a [`BlobId`], an array of 32 numbers, from the text after its opening bracket.
+fn serialized_id(text: &[u8]) -> Option<BlobId> {
+    let numbers = text.split(|byte| *byte == b']').next()?;
+    if numbers.len() < DIGEST_CHARS - 1 || !numbers.trim_ascii_start().first()?.is_ascii_digit() {
+        return None;
+    }
+    serde_json::from_slice(&[b"[", numbers, b"]"].concat()).ok()
 }
 
 /// Formats the first few of a list of files for a message.

@@ -50,7 +50,8 @@ impl Machine {
         ttl_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> Reply {
-        let Some(seq) = self.lock_seq(prefix, key, token) else { return Reply::Stale };
+        let seq = self.lock_seq(prefix, key, token).filter(|_| self.is_renewable(token));
+        let Some(seq) = seq else { return Reply::Stale };
         let (seq, lease_ms) = (seq.saturating_add(1), self.lock_ttl(ttl_ms));
         self.arm(token, seq, lease_ms, effects);
         Reply::Renewed { seq, lease_ms, shared_with: None }

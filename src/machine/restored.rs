@@ -14,11 +14,18 @@ use super::levels::LEVEL_RESTORED;
 use super::paged::BodyReader;
 use super::state::Machine;
 use super::tables::Doubt;
+use crate::types::Incarnation;
 
 impl Machine {
     /// Returns the number above which this state counts, or 0 if it was never restored.
     pub(crate) fn floor(&self) -> u64 {
         self.tables.floors.get(&()).copied().unwrap_or(0)
+    }
+
+    /// Whether a session or lock may be renewed. One from before the restore may have ended in the old cluster, which
+    /// then issued higher fencing tokens. It is left to expire, because its holder may still be within its lease.
+    pub(crate) fn is_renewable(&self, session: Incarnation) -> bool {
+        session.0 > self.floor()
     }
 
     /// Raises the floor to at least `floor`. This is no command: it is applied before the new cluster's log begins.

@@ -95,9 +95,8 @@ impl Machine {
         seq: Option<u64>,
         effects: &mut Vec<Effect>,
     ) -> Reply {
-        let Some(record) = self.tables.sessions.get(&session) else {
-            return Reply::SessionExpired;
-        };
+        let record = self.tables.sessions.get(&session).filter(|_| self.is_renewable(session));
+        let Some(record) = record else { return Reply::SessionExpired };
         let lease_ms = record.lease_ms;
         let seq = seq.unwrap_or(record.seq.saturating_add(1));
         if seq <= record.seq {

@@ -499,8 +499,8 @@ pub trait Store: Send + Sync + 'static {
     /// Stores a file and returns its ID, which is a hash of its contents.
     ///
     /// On success, a majority of the nodes have the file. It is retained for [`FILE_DAYS`] days
-    /// after it was last stored, and then for as long as any stored value contains its id in
-    /// hexadecimal. The default implementation returns `Unsupported`.
+    /// after it was last stored, and then for as long as any stored value contains its [`BlobId`].
+    /// The default implementation returns `Unsupported`.
     async fn keep_file(&self, _bytes: Bytes) -> Result<BlobId, CommitError> {
         Err(CommitError::Unsupported { what: FILES })
     }

@@ -29,6 +29,7 @@ async fn s4_a_backup_fetches_what_its_node_lacks_and_names_what_no_node_has() {
     let (code, output) = run_at(&cluster, 0, &["backup", &file]).await;
     assert!(code == 1 && output.contains(&digest(3)), "{output}");
     assert!(fs::read(&file).unwrap() == complete, "the complete backup is not replaced");
+    succeeds(&cluster, 0, &["backup", &path(&cluster, "accepted"), "--allow-missing"]).await;
 
     wipe(&mut cluster);
     let output = restore_first(&mut cluster, &format!("{file}.incomplete")).await;

@@ -17,7 +17,7 @@ use support::disks::SmallDisk;
 use crate::kit::*;
 
 /// Kills all nodes and removes their directories.
-pub fn wipe(cluster: &mut Cluster) {
+pub(crate) fn wipe(cluster: &mut Cluster) {
     cluster.kill_all();
     for node in cluster.nodes.iter().filter(|node| node.dir.exists()) {
         fs::remove_dir_all(&node.dir).unwrap();
@@ -36,7 +36,7 @@ fn recover_args(cluster: &Cluster) -> Vec<String> {
 }
 
 /// Restores a backup into the first node and starts it. Returns what `restore` printed.
-pub async fn restore_first(cluster: &mut Cluster, file: &str) -> String {
+pub(crate) async fn restore_first(cluster: &mut Cluster, file: &str) -> String {
     let (code, output) = run(&for_first(cluster, &["restore", file])).await;
     assert_eq!(code, 0, "{output}");
     cluster.restart(0).await;
@@ -51,7 +51,7 @@ async fn recover_first(cluster: &mut Cluster) {
 }
 
 /// Exchanges `count` messages in a chat, and returns the fencing token of the last reply.
-pub async fn converse(demo: &Demo, chat: &str, round: &str, count: usize) -> u64 {
+pub(crate) async fn converse(demo: &Demo, chat: &str, round: &str, count: usize) -> u64 {
     let mut fence = None;
     for id in (0..count).map(|number| format!("{round}-{number}")) {
         demo.post(0, &id, chat, &id).await;
@@ -84,7 +84,9 @@ struct Issued(std::collections::BTreeMap<String, u64>);
 impl Issued {
     fn record(&mut self, kind: String, number: u64) {
         let before = self.0.insert(kind.clone(), number).unwrap_or(0);
-        assert!(before < number && number < 1 << 53, "{kind} went from {before} to {number}");
+        // A replica that keeps a chat's turn sends several replies under one token.
+        let has_grown = before < number || (before == number && kind.ends_with("reply fence"));
+        assert!(has_grown && number < 1 << 53, "{kind} went from {before} to {number}");
     }
 
     /// Has the cluster issue every kind of number in a namespace and a chat called `name`.
@@ -139,6 +141,27 @@ async fn s5_no_number_goes_backwards_after_a_restore_a_second_restore_or_a_recov
     let replies = Demo::new(cluster.public()).replies(0, "early").await;
     let causes: Vec<&str> = replies.iter().map(|reply| reply.in_reply_to.as_str()).collect();
     assert_eq!(causes, ["a-0", "f-0", "g-0"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn s5_a_lock_or_session_from_before_a_recovery_is_respected_but_cannot_be_renewed() {
+    let mut cluster = Cluster::start(Options::nodes(1)).await;
+    let api = cluster.api();
+    let post = async |path: &str, body| {
+        let request = Request::new(Method::POST, format!("/v1/shop/{path}")).body(body);
+        api.call(0, &request).await.answer()
+    };
+    let session = post("sessions", json!({ "lease_ms": 600_000 })).await.number("session");
+    let token = post("locks/k", json!({ "ttl_ms": 600_000 })).await.body["token"].clone();
+    recover_first(&mut cluster).await;
+
+    let renewal = post("locks/k/renew", json!({ "token": token, "ttl_ms": 600_000 })).await;
+    assert_eq!(renewal.error(), "stale_token");
+    assert_eq!(
+        post(&format!("sessions/{session}/renew"), json!({})).await.error(),
+        "session_expired"
+    );
+    assert_eq!(post("locks/k", json!({ "ttl_ms": 1_000 })).await.error(), "held");
 }
 
 #[tokio::test(flavor = "multi_thread")]

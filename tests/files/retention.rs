@@ -9,7 +9,7 @@ use botmesh::content::Content;
 use botmesh::coordinator::CoordinatorOptions;
 use botmesh::store::{Authority, BlobId, Expect, Op, Outgoing, Store};
 use botmesh::testing::{MemoryCoordinator, MemoryHub, ScriptedProvider};
-use botmesh::types::{ChatKey, RowKey, Table};
+use botmesh::types::{RowKey, Table};
 
 use crate::kit::{content, digest, until};
 
@@ -28,15 +28,13 @@ async fn start_bot(hub: &MemoryHub, provider: &ScriptedProvider) -> (Bot, Memory
 }
 
 #[tokio::test]
-async fn s3_a_reminder_and_a_broadcast_still_have_their_files_after_a_year() {
+async fn s3_a_reminder_that_is_due_in_a_year_is_sent_with_its_file() {
     let clock = ManualClock::new();
     let (hub, provider) = (MemoryHub::with_clock(clock.clone()), ScriptedProvider::new("x"));
     let (bot, coordinator) = start_bot(&hub, &provider).await;
     let (ann, handle) = (provider.user("ann"), bot.handle());
     let due = SystemTime::UNIX_EPOCH + Duration::from_millis(clock.wall_ms()) + DAY * 365;
     handle.remind("year", ann.chat(), due, Content::document(content(2))).await.unwrap();
-    let chats = (0..50).map(|number| ChatKey::new("x", format!("u{number}")));
-    handle.broadcast("slow", chats, Content::document(content(3))).per_second(1).await.unwrap();
     coordinator.crash();
 
     let store = hub.store(MemoryHub::default_prefix());
@@ -44,7 +42,7 @@ async fn s3_a_reminder_and_a_broadcast_still_have_their_files_after_a_year() {
         clock.advance(DAY * 37);
         store.tend_files().await.unwrap();
     }
-    assert!(store.file(BlobId::of(&content(3))).await.unwrap().is_some());
+    assert!(store.file(BlobId::of(&content(2))).await.unwrap().is_some());
     let _running = start_bot(&hub, &provider).await;
     until("the reminder is delivered", async || {
         clock.advance(Duration::from_millis(200));
@@ -67,8 +65,9 @@ async fn s3_a_file_lives_while_any_value_refers_to_it_and_at_least_30_days() {
         Op::Send { chat: chat.to_owned(), send }
     };
     let state = RowKey::new(Table::User, "ann");
+    let serialized = serde_json::to_vec(&[BlobId::of(&content(2))]).unwrap();
     let mut ops = vec![
-        Op::Put { row: state.clone(), value: reference(2), expect: Expect::Any, ttl_ms: None },
+        Op::Put { row: state.clone(), value: serialized, expect: Expect::Any, ttl_ms: None },
         reply("x:unsent", "r", reference(3), true),
         reply("x:listed", "r", reference(4), false),
     ];

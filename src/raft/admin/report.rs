@@ -72,7 +72,7 @@ impl NodeState {
         if self.file_ledger.has_synced.load(Ordering::Acquire) {
             return None;
         }
-        let shortfall = self.member().ok()?.peers.conditions.own_files().shortfall()?;
-        Some(format!("the node {shortfall}"))
+        let shortfall = self.member().ok()?.peers.conditions.own_files().shortfall();
+        Some(format!("the node {}", shortfall.as_deref().unwrap_or("is checking its stored files")))
     }
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::audit;
 use super::counts::FileCounts;
+use super::files::on_disk;
 use super::repair::Upkeep;
 use super::report::{FileReport, MemberFiles};
 use crate::group::BlobError;
@@ -89,14 +90,26 @@ impl Upkeep {
     /// Checks this node's files against everything that is committed.
     async fn check_now(&self) -> Result<FileCounts, BlobError> {
         self.barrier().await?;
-        let (mut counts, lacking) = self.check().await?;
+        let (mut counts, mut lacking) = self.check(true).await?;
         if !lacking.is_empty() || !counts.is_complete() {
             self.inner.file_ledger.wake.notify_one();
         }
+        {
+            let absent = self.inner.file_ledger.absent.lock();
+            lacking.retain(|record| !absent.contains_key(&record.key));
+        }
+        // Files that are committed from now on are not waited for, because under steady traffic that would never end.
         let until = tokio::time::Instant::now() + SETTLE_WITHIN;
-        while !counts.is_complete() && tokio::time::Instant::now() < until {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-            counts = self.member.peers.conditions.own_files();
+        while let Some(record) = lacking.last()
+            && tokio::time::Instant::now() < until
+        {
+            let (files, key) = (self.inner.blobs.clone(), record.key.clone());
+            if on_disk(move || Ok(files.has(&key))).await? {
+                lacking.pop();
+                counts.missing = counts.missing.saturating_sub(1);
+            } else {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
         }
         Ok(counts)
     }

@@ -24,7 +24,7 @@ pub(crate) const PATH: &str = "/raft/blob";
 /// What a message with a piece may have.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 2 * PIECE;
 /// The bytes of a piece.
-const PIECE: usize = 1 << 20;
+pub(super) const PIECE: usize = 1 << 20;
 /// How long the other side may take for a piece, its disk included.
 const PIECE_WITHIN: Duration = Duration::from_secs(10);
 

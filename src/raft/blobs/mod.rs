@@ -121,7 +121,7 @@ impl Blobs for Node {
     async fn maintain(&self) -> Result<bool, BlobError> {
         let upkeep = self.inner.upkeep().map_err(BlobError::new)?;
         upkeep.barrier().await?;
-        upkeep.repair().await.and(upkeep.collect().await).map(|()| true)
+        upkeep.repair(true).await.and(upkeep.collect().await).map(|()| true)
     }
 }
 

@@ -13,9 +13,9 @@ use tokio::sync::Semaphore;
 
 use super::audit;
 use super::counts::FileCounts;
-use super::exchange::PeerError;
+use super::exchange::{PIECE, PeerError};
 use super::fetch::Fetcher;
-use super::files::on_disk;
+use super::files::{Survey, on_disk};
 use super::ledger::Absence;
 use crate::clock::BootInstant;
 use crate::group::file_records::{self, FileKey, FileRecord};
@@ -32,9 +32,12 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 const COLLECT_EVERY: Duration = Duration::from_secs(60);
 const WARN_EVERY: Duration = Duration::from_secs(60);
 const BARRIER_WITHIN: Duration = Duration::from_secs(3);
-/// Files that are fetched concurrently, and the memory that they may take together.
+/// Files that are fetched concurrently.
 const FETCHES: usize = 8;
-const FETCH_BYTES: u32 = 64 << 20;
+/// The bytes that their current pieces may have together. With more, they could all time out on a slow link.
+const IN_FLIGHT_BYTES: usize = 2 * PIECE;
+/// A file whose record is younger than this is probably still being sent to this node.
+const ARRIVAL_MS: u64 = 3_000;
 
 /// Maintains the files of one member. `group` is the same node.
 #[derive(Clone)]
@@ -51,17 +54,26 @@ impl Upkeep {
     }
 
     /// Compares the disk with the records, publishes the counts, and returns the files that this node lacks.
-    pub(super) async fn check(&self) -> Result<(FileCounts, Vec<FileRecord>), BlobError> {
+    ///
+    /// Unless `is_exact` is set, files that are still arriving do not count. Under steady traffic there always are some.
+    pub(super) async fn check(
+        &self,
+        is_exact: bool,
+    ) -> Result<(FileCounts, Vec<FileRecord>), BlobError> {
         let ledger = &self.inner.file_ledger;
         let _one_at_a_time = ledger.checking.lock().await;
         let records = file_records::current(&*self.group).await?;
         let (files, referenced) = (self.inner.blobs.clone(), records.len() as u64);
-        let survey = if records.is_empty() {
-            Default::default()
+        let mut survey = if records.is_empty() {
+            Survey::default()
         } else {
             on_disk(move || Ok(files.survey(&records))).await?
         };
+        let arriving_from = self.group.time_ms().saturating_sub(ARRIVAL_MS);
         let mut absent = ledger.absent.lock();
+        survey.missing.retain(|record| {
+            is_exact || record.written_ms <= Some(arriving_from) || absent.contains_key(&record.key)
+        });
         let still_absent =
             survey.missing.iter().filter_map(|record| absent.remove_entry(&record.key));
         *absent = still_absent.collect::<BTreeMap<_, _>>();
@@ -75,23 +87,29 @@ impl Upkeep {
             lost,
         };
         self.member.peers.conditions.set_own_files(counts);
-        if counts.is_synced() {
-            ledger.has_synced.store(true, Ordering::Release);
-        }
         Ok((counts, survey.missing))
     }
 
     /// Fetches the files that this node lacks. Returns the first failure, after trying all of them.
-    pub(super) async fn repair(&self) -> Result<(), BlobError> {
+    pub(super) async fn repair(&self, is_exact: bool) -> Result<(), BlobError> {
         let ledger = &self.inner.file_ledger;
         let _one_at_a_time = ledger.repairing.lock().await;
-        let (_, missing) = self.check().await?;
-        if missing.is_empty() {
-            return Ok(());
+        let is_first = !ledger.has_synced.load(Ordering::Acquire);
+        let (_, missing) = self.check(is_exact || is_first).await?;
+        if !missing.is_empty() {
+            let fetched = self.fetch_all(missing).await;
+            self.check(is_first && fetched.is_err()).await?;
+            fetched?;
         }
+        ledger.has_synced.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    async fn fetch_all(&self, missing: Vec<FileRecord>) -> Result<(), BlobError> {
+        let ledger = &self.inner.file_ledger;
         let fetcher = Fetcher::new(&self.inner, &self.member);
-        let memory = Semaphore::new(FETCH_BYTES as usize);
-        let fetches = stream::iter(missing).map(|record| fetch(&fetcher, &memory, record).boxed());
+        let link = Semaphore::new(IN_FLIGHT_BYTES);
+        let fetches = stream::iter(missing).map(|record| fetch(&fetcher, &link, record).boxed());
         let mut fetches = fetches.buffer_unordered(FETCHES).boxed();
         let (mut repaired, mut lost, mut unavailable) = (0, Vec::new(), Vec::new());
         let mut result = Ok(());
@@ -116,7 +134,6 @@ impl Upkeep {
             }
         }
         log_outcome(repaired, &lost, &unavailable);
-        self.check().await?;
         result
     }
 
@@ -160,7 +177,7 @@ impl Upkeep {
         loop {
             let fetched = || self.inner.file_ledger.repaired.load(Ordering::Relaxed);
             let (began, fetched_before) = (clock.now(), fetched());
-            let repaired = self.repair().await;
+            let repaired = self.repair(false).await;
             let (now, counts) = (clock.now(), self.member.peers.conditions.own_files());
             let pause = match repaired {
                 Err(error) => {
@@ -201,11 +218,11 @@ impl Upkeep {
 /// Fetches and stores one file. The outcome is `None` if it was stored.
 async fn fetch(
     fetcher: &Fetcher<'_>,
-    memory: &Semaphore,
+    link: &Semaphore,
     FileRecord { key, bytes, .. }: FileRecord,
 ) -> (FileKey, Result<Option<Absence>, BlobError>) {
-    // The semaphore is never closed, and no file is larger than it.
-    let _memory = memory.acquire_many(bytes as u32).await;
+    // The semaphore is never closed.
+    let _share = link.acquire_many(bytes.min(PIECE as u64) as u32).await;
     let outcome = async {
         fetcher.check_space(bytes)?;
         match fetcher.download(&key).await {
