@@ -254,7 +254,8 @@ async fn l6_turns_are_measured_with_the_time_line_of_a_commit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn l6_a_group_with_chats_is_measured_as_it_is_copied_restarted_and_joined() {
     let _arena = Arena::enter().await;
-    let made = Made::make("l6_size", &["size", "--chats", "1100", "--seconds", "1"]).unwrap();
+    let size = ["size", "--chats", "1100", "--replies", "6", "--seconds", "1"];
+    let made = Made::make("l6_size", &size).unwrap();
     made.is_well(1);
     for figure in ["rss_filled", "rss_restarted", "restart", "snapshot", "join", "restore"] {
         assert_eq!(made.samples(figure), 1);

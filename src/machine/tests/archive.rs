@@ -102,6 +102,9 @@ fn m5_the_stored_form_of_segments_does_not_change() {
 }
 
 proptest! {
+    // Every apply checks all invariants, which is slow.
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
     #[test]
     fn t3_archiving_changes_nothing_that_can_be_read(
         steps in vec((0..60_u32, any::<bool>(), 0..12_u32, 0..8_u8), 0..80),
