@@ -33,7 +33,7 @@ impl Machine {
 
     fn check_sessions(&self) {
         for (incarnation, session) in self.tables.sessions.iter() {
-            assert!(incarnation.0 > 0, "incarnation 0 stands for nobody");
+            assert!(incarnation.0 > 0, "incarnation 0 is reserved");
             assert!(incarnation.0 <= self.tables.meta.incarnation, "{incarnation} is allocated");
             assert_eq!(self.prefix_id(&session.prefix), Some(session.prefix_id));
             assert_eq!(session.lock.is_some(), session.kind == SessionKind::Lock);
@@ -48,7 +48,7 @@ impl Machine {
     fn check_endings(&self) {
         for (session, _) in self.tables.ending_sessions.iter() {
             assert!(session.0 <= self.tables.meta.incarnation, "{session} is allocated");
-            assert!(!self.tables.sessions.contains(session), "{session} has ended for good");
+            assert!(!self.tables.sessions.contains(session), "{session} has ended permanently");
             assert!(self.index.holdings.contains_key(session), "{session} left something");
         }
     }
@@ -99,19 +99,25 @@ impl Machine {
                     None => {
                         assert!(self.tables.journal.contains(&key), "only durable ones can wait");
                         let heir = self.pick_replica(prefix, &queue.name);
-                        assert_eq!(heir, None, "{ticket} has no owner though somebody could");
+                        assert_eq!(
+                            heir, None,
+                            "{ticket} has no owner though a replica is available"
+                        );
                     }
                 }
             }
         }
         assert_eq!(standing, self.tables.tickets.len(), "every ticket stands in a queue");
         for (queue, kept) in self.tables.kept.iter() {
-            let record = self.tables.queues.get(queue).expect("a fence goes on in a known queue");
-            assert_eq!(queue.kind, QueueKind::Turn, "only a turn's fence goes on");
-            assert!(record.last.is_some(), "{queue:?} has somebody whose fence goes on");
+            let record = self.tables.queues.get(queue).expect("a kept fence has a known queue");
+            assert_eq!(queue.kind, QueueKind::Turn, "only a turn's fence is kept");
+            assert!(record.last.is_some(), "{queue:?} has a holder whose fence is kept");
             assert!(kept.fence.0 <= self.tables.meta.fence, "{} was given", kept.fence);
             let head = self.head(queue).and_then(|key| self.live_ticket(key).grant);
-            assert!(head.is_none_or(|grant| grant.fence == kept.fence), "{queue:?} goes on");
+            assert!(
+                head.is_none_or(|grant| grant.fence == kept.fence),
+                "{queue:?} keeps its fence"
+            );
         }
         assert!(self.index.idle.len() as u64 <= u64::from(self.tables.meta.limits.idle_keys_max));
         for task in self.tables.tasks.iter().filter(|(_, task)| task.claimed_by.is_some()) {
@@ -162,7 +168,7 @@ impl Machine {
                 }
                 None if next.is_some() => {
                     let heir = self.pick_replica(chat.prefix, &chat.chat);
-                    assert_eq!(heir, None, "{chat:?} has no owner though somebody could");
+                    assert_eq!(heir, None, "{chat:?} has no owner though a replica is available");
                 }
                 None => {}
             }

@@ -364,7 +364,7 @@ tables! {
     17 processes: Table<Incarnation, ProcessToken>, FEW;
     /// Processes that are certainly dead, by the order in which that became known.
     18 dead_processes: Table<u64, ProcessToken>, 1;
-    /// Fences that go on, by the queue of the turn.
+    /// Fences that are kept, by the queue of the turn.
     19 kept: Table<Arc<QueueKey>, KeptFence>, MANY;
     /// The leads that channels belong to.
     21 channel_owners: Table<(PrefixId, String), Arc<QueueKey>>, 1;

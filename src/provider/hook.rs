@@ -4,49 +4,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
+use super::exchange::{BodyStream, WebhookRequest, WebhookResponse};
 use super::link::Link;
-use super::signature::bearer;
 use crate::types::ChatAccess;
-
-/// An HTTP request to a provider's webhook. The body has been read in full, subject to a size
-/// limit.
-#[derive(Debug, Clone)]
-pub struct WebhookRequest {
-    /// The HTTP method, such as `GET` or `POST`.
-    pub method: String,
-    /// The path relative to `/webhooks/{id}`.
-    pub path: String,
-    /// The query string, without `?`.
-    pub query: String,
-    /// The request headers, with lowercase names.
-    pub headers: Vec<(String, String)>,
-    /// The raw body.
-    pub body: bytes::Bytes,
-}
-
-impl WebhookRequest {
-    /// The token of the `Authorization: Bearer` header.
-    pub(crate) fn bearer(&self) -> Option<&str> {
-        let header = self.headers.iter().find(|(name, _)| name == "authorization");
-        header.and_then(|(_, value)| bearer(value))
-    }
-}
-
-/// The HTTP response to a [`WebhookRequest`].
-#[derive(Debug, Clone)]
-pub struct WebhookResponse {
-    /// The HTTP status code.
-    pub status: u16,
-    /// Additional response headers.
-    pub headers: Vec<(String, String)>,
-    /// The response body.
-    pub body: bytes::Bytes,
-}
-
-/// The part of a response body that follows [`WebhookResponse::body`]. After an error, close the
-/// connection so that the client sees an incomplete response.
-pub type BodyStream =
-    futures_util::stream::BoxStream<'static, Result<bytes::Bytes, crate::store::StoreError>>;
 
 /// The handler for a provider's webhook. It does not depend on an HTTP framework, so it can be
 /// mounted in any server.

@@ -65,6 +65,7 @@ pub mod discord;
 pub mod email;
 #[cfg(any(feature = "discord", feature = "email", feature = "whatsapp-web"))]
 mod encrypted;
+mod exchange;
 #[cfg(feature = "tls")]
 #[cfg_attr(
     not(all(feature = "discord", feature = "meta", feature = "telegram")),
@@ -96,7 +97,8 @@ pub mod webhook;
 pub mod whatsapp_web;
 
 pub use batch::{BadItem, Batch};
-pub use hook::{BodyStream, Webhook, WebhookRequest, WebhookResponse};
+pub use exchange::{BodyStream, WebhookRequest, WebhookResponse};
+pub use hook::Webhook;
 pub use lease::SendLease;
 pub(crate) use lease::Until;
 pub use link::{Inbox, Link, Notice};

@@ -25,11 +25,11 @@ use crate::store::{GroupStore, Store};
 use crate::tls::Mode;
 use crate::types::{ChatKey, Message, Prefix};
 
-/// Messages of one delivery.
+/// Replies that one delivery of messages causes.
 const AT_ONCE: u32 = 250;
-/// Messages that are delivered and not handled yet.
-const UNDER_WAY: u32 = 4 * AT_ONCE;
-/// How long the bot may take for those, per 100 replies to each.
+/// Deliveries that are not handled yet.
+const IN_FLIGHT: u32 = 4;
+/// How long the bot may take for those.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Chats whose replies are read again, spread evenly over all.
 const SAMPLE: u32 = 10_000;
@@ -60,7 +60,7 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &SizeArgs) -> Result<Re
     idle(&cluster, "empty", &[], seconds, &mut report).await?;
     idle(&cluster, "empty_with_console", &CONSOLE, seconds, &mut report).await?;
 
-    let room = Arc::new(Semaphore::new(UNDER_WAY as usize));
+    let room = Arc::new(Semaphore::new((IN_FLIGHT * AT_ONCE.div_ceil(replies)) as usize));
     let bot = start_bot(&cluster, args, room.clone()).await?;
     report.add("fill", "s", timed("filling the chats", fill(&bot, &room, args)).await?);
     with_progress(|| "writing the state to disk".to_owned(), cluster.saved()).await;
@@ -180,13 +180,13 @@ async fn start_bot(
 }
 
 async fn fill(bot: &Bot, room: &Semaphore, args: &SizeArgs) -> Result<(), Fault> {
-    let (chats, patience) = (args.chats, PATIENCE * args.replies.div_ceil(100));
+    let (chats, at_once) = (args.chats, AT_ONCE.div_ceil(args.replies));
     let message = |n| Message::text(format!("m-{n}"), chat(n), "hello");
-    for first in (0..chats).step_by(AT_ONCE as usize) {
-        let count = AT_ONCE.min(chats - first);
-        timeout(patience, room.acquire_many(count)).await??.forget();
+    for first in (0..chats).step_by(at_once as usize) {
+        let count = at_once.min(chats - first);
+        timeout(PATIENCE, room.acquire_many(count)).await??.forget();
         bot.link().deliver((first..first + count).map(message).collect()).await?;
     }
-    timeout(patience, room.acquire_many(UNDER_WAY)).await??.forget();
+    timeout(PATIENCE, room.acquire_many(IN_FLIGHT * at_once)).await??.forget();
     Ok(())
 }
