@@ -37,6 +37,12 @@ async fn s7_a_full_disk_lowers_the_tolerance_and_a_cluster_that_cannot_commit_is
     .await;
     assert!(!cluster.is_ready(leader).await);
     assert!(has_metric(&cluster, leader, "botmesh_can_commit 0").await);
+    // A webhook gets the same reason, instead of a timeout.
+    let post = reqwest::Client::new()
+        .post(format!("{}/webhooks/demo", cluster.nodes[leader].public_base()));
+    let response = post.body(r#"{"id":"1","chat":"ann","text":"hi"}"#).send().await.unwrap();
+    assert_eq!(response.status(), 503);
+    assert!(response.text().await.unwrap().contains("the disk of n1 is nearly full"));
 
     cluster.nodes[0].kill();
     cluster.restart_all().await;

@@ -328,8 +328,12 @@ impl Group for Node {
 
     fn outage(&self) -> Option<Unavailable> {
         let why = self.inner.member().map_or_else(Some, |member| member.unavailable_reason());
-        // A reachable majority is about to elect a leader.
-        why.filter(|why| !matches!(why, Unavailable::NoQuorum { reachable, voters } if reachable * 2 > *voters))
+        match why {
+            // A reachable majority is about to elect a leader.
+            Some(Unavailable::NoQuorum { reachable, voters }) if reachable * 2 > voters => None,
+            Some(why) => Some(why),
+            None => self.inner.write_obstacle().map(|why| Unavailable::NotServing { why }),
+        }
     }
 
     fn is_durable(&self) -> bool {
