@@ -14,6 +14,8 @@ const TARGETS: [&str; 3] = [
     "openraft::engine::handler::replication_handler",
     "openraft::replication",
 ];
+/// Warns when a proposal's result is no longer awaited, which is normal: the node's own apply often answers first.
+const RESPONDER: &str = "openraft::raft::responder::impls::progress_responder";
 /// Failures that are further apart than this are unrelated.
 const GAP_MAX: Duration = Duration::from_secs(10);
 /// How long failures last before the first warning, and the time between two warnings.
@@ -43,9 +45,11 @@ impl LastingFailures {
 impl<S: Subscriber> Layer<S> for LastingFailures {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let about = event.metadata();
-        *about.level() != Level::WARN
-            || !TARGETS.contains(&about.target())
-            || self.is_due(Instant::now())
+        if *about.level() != Level::WARN {
+            return true;
+        }
+        about.target() != RESPONDER
+            && (!TARGETS.contains(&about.target()) || self.is_due(Instant::now()))
     }
 }
 
