@@ -33,7 +33,7 @@ pub use reads::{FromQueryResult, Query, QueryResult, RemoteMachine, SessionReads
 pub(crate) use reads::{fetch, read_or_query, read_session, wait_for_change};
 pub use wakeups::{SessionEvent, SessionEvents, Topic, Waiter, Wakeups};
 
-/// The reason why the cluster is temporarily unavailable.
+/// The reason that the cluster is temporarily unavailable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unavailable {

@@ -66,7 +66,7 @@ impl Machine {
             for (place, ticket) in record.line.iter().enumerate() {
                 let key = TicketKey { prefix, ticket: *ticket };
                 let found = self.live_ticket(key);
-                assert_eq!(found.queue, *queue, "{ticket} stands in its own queue");
+                assert_eq!(found.queue, *queue, "{ticket} must be in its own queue");
                 assert!(self.was_allocated(&queue.prefix, *ticket), "{ticket} is allocated");
                 let holds = place == 0 && found.owner.is_some();
                 assert_eq!(
@@ -99,24 +99,22 @@ impl Machine {
                     None => {
                         assert!(self.tables.journal.contains(&key), "only durable ones can wait");
                         let heir = self.pick_replica(prefix, &queue.name);
-                        assert_eq!(
-                            heir, None,
-                            "{ticket} has no owner though a replica is available"
-                        );
+                        assert_eq!(heir, None, "{ticket} has no owner although one is available");
                     }
                 }
             }
         }
-        assert_eq!(standing, self.tables.tickets.len(), "every ticket stands in a queue");
+        assert_eq!(standing, self.tables.tickets.len(), "every ticket must be in a queue");
         for (queue, kept) in self.tables.kept.iter() {
-            let record = self.tables.queues.get(queue).expect("a kept fence has a known queue");
-            assert_eq!(queue.kind, QueueKind::Turn, "only a turn's fence is kept");
-            assert!(record.last.is_some(), "{queue:?} has a holder whose fence is kept");
+            let record =
+                self.tables.queues.get(queue).expect("a retained fencing token must have a queue");
+            assert_eq!(queue.kind, QueueKind::Turn, "only a turn can retain its fencing token");
+            assert!(record.last.is_some(), "{queue:?} retains a token without a holder");
             assert!(kept.fence.0 <= self.tables.meta.fence, "{} was given", kept.fence);
             let head = self.head(queue).and_then(|key| self.live_ticket(key).grant);
             assert!(
                 head.is_none_or(|grant| grant.fence == kept.fence),
-                "{queue:?} keeps its fence"
+                "{queue:?} has an invalid retained token"
             );
         }
         assert!(self.index.idle.len() as u64 <= u64::from(self.tables.meta.limits.idle_keys_max));
@@ -168,7 +166,7 @@ impl Machine {
                 }
                 None if next.is_some() => {
                     let heir = self.pick_replica(chat.prefix, &chat.chat);
-                    assert_eq!(heir, None, "{chat:?} has no owner though a replica is available");
+                    assert_eq!(heir, None, "{chat:?} has no owner although one is available");
                 }
                 None => {}
             }

@@ -50,7 +50,8 @@ const FILES: &str = "files; send a URL instead";
 pub enum Consistency<'a> {
     /// Sees every write acknowledged before the call. Costs one round trip to the leader.
     Linearizable,
-    /// Reads this node's copy, which may be stale. An embedded node needs no network request.
+    /// Reads this node's local state, which may be stale. An embedded node needs no network
+    /// request.
     Local,
     /// Reads this node's copy of a row that belongs to the turn's chat. Sees every write made
     /// before the turn was granted or acknowledged during the turn.
@@ -98,7 +99,7 @@ pub enum Op {
     },
     /// Marks the journaled message with this ticket as handled.
     Acknowledge(TicketId),
-    /// Appends a reply to a chat's outbox. A reply with a known ID is ignored.
+    /// Appends a reply to a chat's outbox. A reply with a known id is ignored.
     Send {
         /// The chat key, as a string.
         chat: String,
@@ -119,7 +120,7 @@ pub enum Op {
     Post(Admit),
     /// Assigns a channel's journaled messages and replies to the holder of a leader lease.
     Home {
-        /// The channel, which is a provider's ID.
+        /// The channel, which is a provider's id.
         channel: String,
         /// The name of the leader lease. With `None`, any replica can handle the channel.
         lead: Option<String>,
@@ -313,7 +314,8 @@ pub trait Store: Send + Sync + 'static {
     fn is_shared(&self) -> bool;
 
     /// Returns the reason if the store knows that it cannot commit, for example without a quorum or free disk space.
-    /// Webhooks then respond with 503 at once. An ordinary failover is not an outage. Defaults to `None`.
+    /// Webhooks then respond with 503 immediately. An ordinary failover is not an outage. Defaults
+    /// to `None`.
     fn outage(&self) -> Option<String> {
         None
     }
@@ -369,13 +371,15 @@ pub trait Store: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<OutboxEntry>, StoreError>;
 
-    /// Returns the next entries like [`Store::outbox`], but only as many as take little memory. The
-    /// result is empty only at the end of the outbox. The default returns up to eight entries.
+    /// Returns the next entries like [`Store::outbox`], but limits the page so that it uses little
+    /// memory. The result is empty only at the end of the outbox. The default returns up to eight
+    /// entries.
     async fn outbox_page(&self, chat: &str, after: u64) -> Result<Vec<OutboxEntry>, StoreError> {
         self.outbox(chat, after, OUTBOX_PAGE).await
     }
 
-    /// Returns the session responsible for sending a chat's outbox, according to this node's copy.
+    /// Returns the session responsible for sending a chat's outbox, according to this node's local
+    /// state.
     ///
     /// A live session remains the owner until it marks the last entry as sent.
     async fn outbox_owner(&self, chat: &str) -> Result<Option<Incarnation>, StoreError>;
@@ -383,8 +387,8 @@ pub trait Store: Send + Sync + 'static {
     /// Returns up to `limit` unsent outbox entries that follow entry number `after`, and reports
     /// which of them may already have been sent.
     ///
-    /// This is a single read of this node's copy. It returns no entries unless `sender` owns the
-    /// outbox.
+    /// This is a single read of this node's local state. It returns no entries unless `sender` owns
+    /// the outbox.
     ///
     /// Returns `None` if the store does not track which replies are in doubt. The bot then relies
     /// on coordinator events, which [can be
@@ -432,8 +436,8 @@ pub trait Store: Send + Sync + 'static {
     #[doc(alias = "dlq")]
     async fn dead_letters(&self) -> Result<Vec<DeadLetter>, StoreError>;
 
-    /// Returns the dead letters for a listing. Unlike [`Store::dead_letters`], which the default
-    /// calls, it may leave their bodies empty.
+    /// Lists the dead letters, possibly with empty bodies. The default implementation calls
+    /// [`Store::dead_letters`].
     async fn dead_letter_summaries(&self) -> Result<Vec<DeadLetter>, StoreError> {
         self.dead_letters().await
     }
@@ -456,7 +460,7 @@ pub trait Store: Send + Sync + 'static {
     /// differs but an occurrence is currently claimed.
     async fn ensure_task(&self, id: &str, due_ms: u64, body: Vec<u8>) -> Result<bool, CommitError>;
 
-    /// Reads a task from this node's copy.
+    /// Reads a task from this node's local state.
     async fn task(&self, id: &str) -> Result<Option<Task>, StoreError>;
 
     /// Waits until the task differs from `seen`.
@@ -496,7 +500,7 @@ pub trait Store: Send + Sync + 'static {
     /// Returns the deadline for a store operation that starts now.
     fn deadline(&self) -> BootInstant;
 
-    /// Stores a file and returns its ID, which is a hash of its contents.
+    /// Stores a file and returns its id, which is a hash of its contents.
     ///
     /// On success, a majority of the nodes have the file. It is retained for [`FILE_DAYS`] days
     /// after it was last stored, and then for as long as any stored value contains its [`BlobId`].

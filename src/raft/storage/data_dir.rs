@@ -77,7 +77,7 @@ pub struct Identity {
     pub peers: Vec<KnownPeer>,
 }
 
-/// Identifies one occasion on which a data directory was opened.
+/// A record of one opening of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Boot {
     /// How many times the directory has been opened, including this time.
@@ -234,7 +234,7 @@ impl DataDir {
         self.inner.identity.lock().clone()
     }
 
-    /// Returns the reason why the directory is quarantined, or `None` if it is usable.
+    /// Returns the reason that the directory is quarantined, or `None` if it is usable.
     pub fn quarantined(&self) -> Result<Option<String>, OpenError> {
         load(&self.inner.root.join("quarantine"), Kind::Quarantine)
     }
@@ -350,7 +350,7 @@ impl DataDir {
             match fs::rename(&from, aside.join(name)) {
                 Ok(()) => {}
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                Err(error) => return Err(OpenError::io(&from, "moving it aside")(error)),
+                Err(error) => return Err(OpenError::io(&from, "moving the data aside")(error)),
             }
             files::sync_dir(root).map_err(OpenError::io(root, "syncing the directory"))?;
         }
