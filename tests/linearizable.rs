@@ -111,7 +111,7 @@ async fn k6_a_thousand_histories_are_linearizable_while_leaders_die() {
 
     // Phase 2: check them, and say what was seen.
     let wrong = check_all(&histories);
-    let calls: usize = histories.iter().map(|taken| taken.history.len()).sum();
+    let calls: usize = histories.iter().map(|taken| taken.history.call_count()).sum();
     let unknown: usize = histories.iter().map(|taken| taken.history.unknown()).sum();
     let through_a_kill = histories.iter().filter(|taken| taken.kills > 0).count();
     let log: Vec<Held> =

@@ -33,7 +33,7 @@ impl Machine {
 
 impl FileRows {
     /// Replaces the rows with those of an earlier state of the same machine.
-    pub(crate) fn as_of(mut self, earlier: &Frozen) -> Self {
+    pub(crate) fn with_rows_of(mut self, earlier: &Frozen) -> Self {
         if let Some((_, tree)) = earlier.tables.trees().find(|(tag, _)| *tag == ROWS) {
             self.rows.tree = tree.clone();
         }

@@ -203,7 +203,7 @@ async fn work(
         let (fault, history) = judged.expect("the checker does not panic");
         let mut seen = seen.lock().unwrap();
         seen.histories += 1;
-        seen.calls += history.len();
+        seen.calls += history.call_count();
         seen.unknown += history.unknown();
         seen.turns += history.turns().len();
         seen.violations.extend(fault);

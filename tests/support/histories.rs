@@ -31,7 +31,7 @@ impl History {
     }
 
     /// How many calls.
-    pub fn len(&self) -> usize {
+    pub fn call_count(&self) -> usize {
         match self {
             Self::Checkpoint(calls) => calls.len(),
             Self::Lock(calls) => calls.len(),

@@ -135,7 +135,7 @@ async fn backup(State(inner): State<Arc<NodeState>>) -> Result<impl IntoResponse
     let (path, root) = (member.incoming_snapshot().map_err(failed)?, inner.options.dir.clone());
     let (disk, last) = (member.disk.clone(), member.state.snapshot());
     let (meta, state) = member.state.snapshot_meta();
-    let rows = member.state.read(Machine::file_rows).as_of(&state);
+    let rows = member.state.read(Machine::file_rows).with_rows_of(&state);
     let runtime = tokio::runtime::Handle::current();
     let written = crate::env::off_thread(move || {
         let records = file_records::list(&rows);

@@ -356,7 +356,7 @@ impl Proposals {
                     lane = number,
                     serial = batch.serial,
                     next,
-                    "the cluster lost a batch of commands"
+                    "the cluster never applied an earlier batch of commands; continuing at the expected batch number"
                 );
                 batch.serial = next;
                 proposal = Proposal::seal(&batch);
