@@ -1,4 +1,4 @@
-//! Thins out the warning that openraft logs for every failed heartbeat or append.
+//! Thins out the warning that openraft logs for every failed heartbeat, append or vote, and for every stale message.
 //!
 //! A node that joins misses a few of them before it starts Raft, which is normal. A node that is down misses twenty
 //! a second. The warnings are the only place that names the reason, so a lasting failure is still logged.
@@ -9,8 +9,9 @@ use parking_lot::Mutex;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
-const TARGETS: [&str; 3] = [
+const TARGETS: [&str; 4] = [
     "openraft::core::heartbeat::worker",
+    "openraft::core::raft_core",
     "openraft::engine::handler::replication_handler",
     "openraft::replication",
 ];
