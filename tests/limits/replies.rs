@@ -27,8 +27,11 @@ fn text(chat: usize, number: usize) -> String {
     format!("reply {number} to chat {chat}")
 }
 
+/// Sends this many different replies. Duplicates pad the commit, so that all nodes have a log of the
+/// same size, whose cache would otherwise show as a difference in memory.
 async fn send(store: &GroupStore, chat: usize, replies: usize) {
-    let ops = (0..replies).map(|n| reply(&format!("c{chat}"), n, &text(chat, n), keep(chat)));
+    let numbers = (0..replies).cycle().take(replies.max(MANY));
+    let ops = numbers.map(|n| reply(&format!("c{chat}"), n, &text(chat, n), keep(chat)));
     store.commit(Authority::Nobody, ops.collect()).await.unwrap();
 }
 
