@@ -126,10 +126,7 @@ async fn t4_nodes_that_all_lost_their_data_log_short_lines_with_advice() {
 async fn t4_a_chat_page_receives_all_archived_replies_in_order() {
     let cluster = Cluster::start(Options::nodes(1)).await;
     let (_group, store) = demo_store(&cluster).await;
-    let ops = (0..1_000).map(|number| match reply("ann", number, &"x".repeat(500), 1_000) {
-        Op::Send { send, .. } => Op::Send { chat: "webchat:ann".to_owned(), send },
-        other => other,
-    });
+    let ops = (0..1_000).map(|number| reply("ann", number, &"x".repeat(500), 1_000));
     store.commit(Authority::Nobody, ops.collect()).await.unwrap();
     let url = cluster.nodes[0].public_base() + "/webchat/events?chat=ann&after=7";
     let (mut events, mut received) = (http().get(url).send().await.unwrap(), String::new());
