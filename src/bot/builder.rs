@@ -356,12 +356,14 @@ impl BotBuilder {
             return Err(BuildError { faults });
         };
         if !carriers.store.is_shared() && self.coordination.is_some() {
-            tracing::warn!("the store is not shared, so each replica sees different data");
+            tracing::warn!(
+                "the store is not shared, so each replica sees different data; use a shared store"
+            );
         }
         if !carriers.store.supports(Feature::CheckpointCas) {
             tracing::warn!(
-                "the store does not support compare-and-set, so checkpoint writes are \
-                     fenced only locally"
+                "the store does not support compare-and-set, so it cannot reject a checkpoint from \
+                 a replica that has lost its lease"
             );
         }
         let routes = Routes::new(self.routes);

@@ -182,20 +182,33 @@ fn trace(event: &Event) {
     // A reply's id begins with its chat.
     let id_of = |id: &str, key: &str| id.replace(key, &hidden(key));
     match event {
-        Event::Leader { name, fence } => tracing::info!(%name, %fence, "became leader"),
-        Event::Follower { name, reason } => tracing::info!(%name, ?reason, "on standby"),
+        Event::Leader { name, fence } => {
+            tracing::info!(%name, %fence, "became leader for a provider")
+        }
+        Event::Follower { name, reason } => {
+            tracing::info!(%name, ?reason, "on standby for a provider")
+        }
         Event::LeaseLost { key, reason } => {
             let named = ["session", "provider:", "job:", "broadcast:"];
             let plain = named.iter().any(|name| key.starts_with(name));
             let key = if plain { key.clone() } else { shown(key) };
-            tracing::warn!(%key, ?reason, "lease lost");
+            tracing::warn!(
+                %key, ?reason,
+                "this replica lost a lease and is stopping the work that depends on it"
+            );
         }
         Event::Handover { key, name, outcome } => {
-            tracing::info!(key = %shown(key), flow = %name, ?outcome, "conversation handed over");
+            tracing::info!(
+                key = %shown(key), flow = %name, ?outcome,
+                "this replica took over a conversation"
+            );
         }
         Event::SendUnknown { key, id } => {
             let id = id_of(id, key);
-            tracing::warn!(key = %shown(key), %id, "reply delivery outcome is unknown");
+            tracing::warn!(
+                key = %shown(key), %id,
+                "reply delivery outcome is unknown; the user may or may not have received it"
+            );
         }
         Event::SendGivenUp { key, id, tries } => {
             let id = id_of(id, key);
@@ -208,7 +221,11 @@ fn trace(event: &Event) {
             tracing::error!(key = %shown(key), %id, %why, "reply stored as undelivered; it will not be retried automatically");
         }
         Event::DeadLetter { key, ticket, id } => {
-            tracing::error!(key = %shown(key), %ticket, %id, "message dead-lettered");
+            tracing::error!(
+                key = %shown(key), %ticket, %id,
+                "message dead-lettered after its last attempt; use the `dead` subcommand to retry \
+                 or drop it"
+            );
         }
         Event::ReplicaIdShared { other } => {
             tracing::error!(%other, "another live process uses this replica id; give each replica a unique id");
@@ -217,7 +234,10 @@ fn trace(event: &Event) {
             tracing::error!(job = %id, due_ms, attempts, "job occurrence abandoned after its last attempt");
         }
         Event::NotEntered { key, flow } => {
-            tracing::warn!(key = %shown(key), %flow, "flow not entered: the chat is already in a conversation");
+            tracing::warn!(
+                key = %shown(key), %flow,
+                "cannot start the flow because the chat is already in a conversation"
+            );
         }
         Event::Receipt { receipt } => tracing::debug!(
             chat = %receipt.chat, sent = %receipt.sent, state = ?receipt.state, "receipt"

@@ -16,7 +16,7 @@ pub enum Pass {
 
 impl Pass {
     /// Passes the message to the next hook, or to the conversation or handler after the last hook.
-    #[allow(non_upper_case_globals, reason = "it is used like a variant")]
+    #[allow(non_upper_case_globals, reason = "the constant is used like an enum variant")]
     pub const Continue: Self = Self::On;
 }
 

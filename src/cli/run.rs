@@ -421,7 +421,7 @@ impl Parts {
         // It has an end of its own.
         let _ = prepared.await;
         if tokio::time::timeout(NODE_STOP, self.node.shutdown()).await.is_err() {
-            tracing::warn!("the node did not shut down in time");
+            tracing::warn!("the node did not shut down in time; exiting anyway");
         }
         self.stop.cluster.cancel();
         for listener in [self.public_listener, self.cluster_listener] {

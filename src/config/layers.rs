@@ -106,7 +106,7 @@ impl Layers {
 
     /// Sets `key` from its command-line flag. Does nothing if `text` is `None`.
     pub fn flag(&mut self, key: &'static str, text: Option<String>) {
-        debug_assert!(keys::find(key).is_some(), "a flag for a key that is not listed: {key}");
+        debug_assert!(keys::find(key).is_some(), "a flag refers to the unknown setting {key}");
         if let Some(text) = text {
             let place = Place::Flag(format!("--{}", key.replace('_', "-")));
             self.values.insert(key, Given { text, place });

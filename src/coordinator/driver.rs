@@ -139,7 +139,7 @@ async fn open(shared: &Arc<CoordinatorState>) -> Opened {
     tokio::select! {
         biased;
         opened = attempts => opened,
-        () = report => unreachable!("the reporting loop never ends"),
+        () = report => unreachable!("the task that logs connection failures stopped unexpectedly"),
     }
 }
 
@@ -181,7 +181,10 @@ async fn serve(shared: &Arc<CoordinatorState>, opened: Opened, namesakes: &mut N
     let incarnation = session.incarnation();
     namesakes
         .opened(incarnation, &read_session(&*shared.group, |reads| reads.namesakes(incarnation)));
-    tracing::info!(prefix = %shared.prefix, replica = %shared.replica, %incarnation, "session opened");
+    tracing::info!(
+        prefix = %shared.prefix, replica = %shared.replica, %incarnation,
+        "opened a coordinator session"
+    );
     let inherited = outboxes::inherit(shared, incarnation);
     shared.enter(Phase::Open(session.clone()));
     shared.tell(CoordinatorEvent::Opened { incarnation });
@@ -488,13 +491,16 @@ async fn requeue(
             Ok(Reply::Ticket { ticket, .. }) => take.answered_for_oldest(ticket),
             Ok(other) => {
                 // Whoever waits is told that its turn is lost.
-                tracing::warn!(?other, "failed to requeue a message after its turn ended");
+                tracing::warn!(
+                    ?other,
+                    "failed to requeue a message after its turn ended; the message loses its turn"
+                );
                 session.refuse_stranded(&queue);
             }
             // A ticket that was taken after all is an orphan. The next is asked for later, and until
             // then nobody else does.
             Err(fault) => {
-                tracing::debug!(%fault, "ticket request failed; retrying");
+                tracing::debug!(%fault, "failed to request a turn or lease; retrying");
                 shared.clock.sleep_until(shared.clock.now() + pause(lease)).await;
                 drop(take);
             }
@@ -538,7 +544,7 @@ async fn release(
         match outcome {
             Ok(reply) => break reply,
             Err(fault) => {
-                tracing::debug!(%ticket, %fault, "release failed; retrying");
+                tracing::debug!(%ticket, %fault, "failed to release a turn or lease; retrying");
                 shared.clock.sleep_until(shared.clock.now() + pause(lease)).await;
             }
         }
@@ -564,7 +570,11 @@ fn released(ticket: TicketId, key: String, reply: &Reply) -> Result<(), Coordina
         | Reply::NotYours
         | Reply::Refused(Refusal::Fenced { .. }) => Ok(()),
         other => {
-            tracing::error!(%ticket, ?other, "unexpected response to a release");
+            tracing::error!(
+                %ticket, ?other,
+                "cannot confirm that a turn or lease was released: unexpected response from the \
+                 cluster"
+            );
             Err(CoordinationError::OutcomeUnknown { why: format!("{other:?}") })
         }
     }

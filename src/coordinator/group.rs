@@ -268,7 +268,10 @@ impl Coordinator for GroupCoordinator {
                 Err(fault) => {
                     // It was admitted under that name by other means than a bot's; give it back
                     // until it is a dead letter.
-                    tracing::error!(name = %queue.name, %fault, "a journaled message has an invalid chat key");
+                    tracing::error!(
+                        name = %queue.name, %fault,
+                        "a stored message has an invalid chat key; it will become a dead letter"
+                    );
                     drop(Lead::new(queue.name.clone(), queue, ticket, grant, lease));
                 }
             }

@@ -21,7 +21,7 @@ use crate::machine::files::{FILE_ROWS, FileRows};
 use crate::machine::{Authority, Command, Expect, Frozen, Machine, Op, RowKey, Table};
 use crate::types::{Prefix, Revision};
 
-/// The number of days for which a file is retained after it was last stored, even if nothing refers to it.
+/// The minimum number of days that a file is retained after it was last stored.
 pub const FILE_DAYS: u64 = 30;
 
 const HOUR_MS: u64 = 3_600_000;

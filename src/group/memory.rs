@@ -169,7 +169,7 @@ impl Inner {
         match reply {
             BatchReply::Applied(mut replies) if replies.len() == 1 => replies.remove(0),
             // One lane, serials without a gap, one boot: every batch runs.
-            other => unreachable!("the hub's batches run in order, not {other:?}"),
+            other => unreachable!("the in-memory hub did not apply a batch of commands: {other:?}"),
         }
     }
 

@@ -57,7 +57,10 @@ pub fn raise() -> Result<usize, TooFew> {
     if current != maximum
         && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
     {
-        tracing::warn!(%error, "failed to raise the soft file descriptor limit");
+        tracing::warn!(
+            %error,
+            "failed to raise the soft file descriptor limit; continuing with the current limit"
+        );
     }
     let descriptors = limit();
     if descriptors < DESCRIPTORS_MIN {

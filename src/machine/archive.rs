@@ -239,7 +239,8 @@ impl Machine {
         while cost < STEP_BYTES
             && let Some(chat) = self.index.archive_backlog.pop_first()
         {
-            let mut outbox = self.tables.outboxes.get(&chat).expect("the backlog names outboxes");
+            let mut outbox =
+                self.tables.outboxes.get(&chat).expect("a chat to archive must have an outbox");
             cost += self.archive(&chat, &mut outbox);
             self.tables.outboxes.set(&chat, &outbox);
         }
@@ -271,25 +272,32 @@ impl Machine {
             let chat = Arc::new(chat);
             let mut next = 0;
             for (first, segment, _) in self.tables.archived_ids.segments(&chat, 0) {
-                assert!(first >= next, "{chat:?} archives each id once");
+                assert!(first >= next, "{chat:?} has archived an id twice");
                 (next, id_segments) = (first + segment.count, id_segments + 1);
             }
-            assert!(next <= outbox.known, "{chat:?} archives only older ids");
+            assert!(next <= outbox.known, "{chat:?} has archived an id that is still in memory");
             for (first, segment, _) in self.tables.archived_replies.segments(&chat, 0) {
                 let end = first + segment.count;
                 assert!(
                     end > self.tables.listed_from(&chat, &outbox),
                     "{chat:?} has a segment that is not listed"
                 );
-                assert!(end <= outbox.known, "{chat:?} archives only older replies");
+                assert!(
+                    end <= outbox.known,
+                    "{chat:?} has archived a reply that is still in memory"
+                );
                 reply_segments += 1;
             }
         }
-        assert_eq!(id_segments, self.tables.archived_ids.len(), "each segment has an outbox");
+        assert_eq!(
+            id_segments,
+            self.tables.archived_ids.len(),
+            "every segment must belong to an outbox"
+        );
         assert_eq!(
             reply_segments,
             self.tables.archived_replies.len(),
-            "each segment has an outbox"
+            "every segment must belong to an outbox"
         );
     }
 }

@@ -77,8 +77,11 @@ impl Machine {
     /// What must hold of them.
     pub(crate) fn check_interruptions(&self) {
         for (key, known) in self.tables.interrupted.iter() {
-            assert!(self.tables.journal.contains(key), "an interrupted message is journaled");
-            assert!(known.times > 0, "it was interrupted");
+            assert!(
+                self.tables.journal.contains(key),
+                "an interrupted message must be in the journal"
+            );
+            assert!(known.times > 0, "the interruption count must be positive");
             let granted = self.live_ticket(*key).grant.is_some();
             assert!(granted || !known.begun, "a message in progress must have a granted turn");
         }

@@ -97,10 +97,17 @@ impl Machine {
     /// What must hold of processes.
     pub(crate) fn check_processes(&self) {
         for (session, process) in self.tables.processes.iter() {
-            assert!(self.tables.sessions.contains(session), "{session} of {process} lives");
-            assert!(!self.is_dead(*process), "{session} does not outlive its process");
+            assert!(
+                self.tables.sessions.contains(session),
+                "session {session} of {process} must be live"
+            );
+            assert!(!self.is_dead(*process), "session {session} has outlived its process");
         }
         assert!(self.tables.dead_processes.len() <= DEAD_MAX as u64);
-        assert_eq!(self.index.dead_processes.len(), self.index.deaths.len(), "each died once");
+        assert_eq!(
+            self.index.dead_processes.len(),
+            self.index.deaths.len(),
+            "a process is recorded as dead twice"
+        );
     }
 }

@@ -158,7 +158,7 @@ pub struct JournalRecord {
     /// The message, encoded as JSON.
     #[serde(with = "serde_bytes")]
     pub body: Vec<u8>,
-    /// How many attempts to handle the message have ended without completing it.
+    /// The number of failed or interrupted attempts to handle the message.
     pub attempts: u32,
 }
 
@@ -194,7 +194,7 @@ pub struct UnsentReplies {
     pub in_doubt: Vec<u64>,
 }
 
-/// A message that was set aside after it used up its attempts.
+/// A message that failed its last attempt and is stored until an operator retries or drops it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetter {
     /// The ticket that identifies the message.

@@ -7,7 +7,7 @@ use super::records::Limits;
 use super::reply::Reply;
 use super::tables::{Meta, Tables};
 
-/// How often process crashes have interrupted the handling of a message.
+/// The number of crashes that have interrupted a message, and its remaining attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interruptions {
     /// The number of processes that exited while handling the message.

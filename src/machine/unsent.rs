@@ -108,12 +108,18 @@ impl Machine {
     pub(crate) fn check_doubts(&self) {
         for (chat, doubt) in self.tables.doubts.iter() {
             let outbox = self.tables.outboxes.get(chat);
-            assert!(outbox.is_some_and(|outbox| outbox.sent < outbox.last), "{chat:?} waits");
+            assert!(
+                outbox.is_some_and(|outbox| outbox.sent < outbox.last),
+                "{chat:?} has no unsent reply"
+            );
             let Doubt::Replies(numbers) = doubt else { continue };
             assert!(!numbers.is_empty() && numbers.is_sorted_by(|a, b| a < b), "{chat:?}");
             for number in numbers {
                 let entry = self.tables.entries.get(&chat.entry(*number));
-                assert!(entry.is_some_and(|entry| entry.unsent), "{chat:?}: {number} is unsent");
+                assert!(
+                    entry.is_some_and(|entry| entry.unsent),
+                    "{chat:?}: reply {number} must be unsent"
+                );
             }
         }
     }

@@ -307,7 +307,7 @@ pub struct Delivered {
     pub duplicate: bool,
 }
 
-/// The reason that [`Provider::run`] returned.
+/// The reason why [`Provider::run`] returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Closed {

@@ -39,7 +39,12 @@ async fn follow_file(secret: &Secret) -> Infallible {
                 secret.renew(&renewed);
                 tracing::info!("reloaded the cluster secret");
             }
-            Err(error) => tracing::warn!(%error, "continuing with the previous cluster secret"),
+            Err(error) => {
+                tracing::warn!(
+                    %error,
+                    "failed to reload the cluster secret; continuing with the previous one"
+                )
+            }
         }
     }
 }
@@ -59,7 +64,11 @@ async fn follow_secret(secret: &Secret, mut known: Arc<[Arc<str>]>, tls: &Tls) -
         match derived.await {
             Ok(Ok(renewed)) => tls.renew(&renewed),
             Ok(Err(error)) => {
-                tracing::error!(%error, "cannot derive certificates from the new cluster secret");
+                tracing::error!(
+                    %error,
+                    "cannot derive certificates from the new cluster secret; still using the \
+                     previous certificates"
+                );
             }
             // The runtime is shutting down.
             Err(_) => {}

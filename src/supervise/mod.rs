@@ -192,7 +192,10 @@ pub async fn run(options: Options, orders: watch::Receiver<Order>, events: mpsc:
     tokio::select! {
         // First, so that the signal is caught before the first child is started.
         biased;
-        error = children.watch() => tracing::error!(%error, "cannot wait for child processes"),
+        error = children.watch() => tracing::error!(
+            %error,
+            "cannot monitor child processes; the supervisor is stopping"
+        ),
         _ = keepers => {}
     }
 }

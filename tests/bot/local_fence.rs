@@ -278,7 +278,7 @@ async fn c4_a_store_that_cannot_compare_and_set_is_warned_of_and_fenced_locally(
         replicas.push((bot, side, coordinator, plain));
     }
     let said = String::from_utf8(log.0.lock().clone()).unwrap();
-    assert_eq!(said.matches("fenced only locally").count(), 2, "each replica warns: {said}");
+    assert_eq!(said.matches("cannot reject a checkpoint").count(), 2, "each replica warns: {said}");
 
     // Phase 1: it works; the store is told of no turn and checks nothing.
     let (a, b) = (&replicas[0], &replicas[1]);

@@ -109,7 +109,9 @@ impl<S: State> Typed<S> {
     }
 
     fn not_migrated() -> BeginError {
-        BeginError::Undecodable("the migration returned None".to_owned())
+        BeginError::Undecodable(
+            "the flow's migration returned None for the stored state".to_owned(),
+        )
     }
 }
 

@@ -99,7 +99,7 @@ macro_rules! plain {
                 name => name,
             };
             self.at(name.to_owned(), 0)?;
-            Err(Error::custom("a plain value has no parts"))
+            Err(Error::custom("the state type's fingerprint stops at a primitive value"))
         }
     )*};
 }
@@ -307,7 +307,7 @@ impl<'de> VariantAccess<'de> for Content<'_> {
             return Ok(());
         }
         self.0.at("unit".to_owned(), 0)?;
-        Err(Error::custom("a unit has no parts"))
+        Err(Error::custom("the state type's fingerprint stops at a unit variant"))
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {

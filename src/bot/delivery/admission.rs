@@ -405,7 +405,7 @@ async fn admit_batch(services: &Services, mut batch: Vec<PendingDelivery>) {
             admissions
         }
         Err(error) => {
-            tracing::debug!(%error, "failed to admit messages");
+            tracing::debug!(%error, "failed to store incoming messages");
             for waiting in batch {
                 // The caller may have gone.
                 let _ = waiting.answer.send(Err(unavailable(error.to_string())));

@@ -155,7 +155,7 @@ impl Later {
                 }
                 Ok(_) => {
                     if let Err(error) = self.bring_once(services, lead).await {
-                        tracing::debug!(%error, "failed to admit deferred messages; retrying");
+                        tracing::debug!(%error, "failed to queue deferred messages; retrying");
                     }
                 }
                 Err(error) => tracing::debug!(%error, "failed to read deferred messages; retrying"),

@@ -27,7 +27,7 @@ impl Services {
     /// Works as ever again.
     pub(crate) fn end_drain(&self) {
         if self.drain.refuses.send_replace(None).is_some() && self.phase() == Phase::Open {
-            tracing::info!("drain canceled");
+            tracing::info!("drain canceled; this replica accepts work again");
             self.coordinator.keep_turns(self.sticky.filter(|_| !self.durable));
         }
     }

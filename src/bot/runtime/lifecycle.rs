@@ -209,7 +209,11 @@ async fn listening(runtime: Arc<Runtime>, mut events: broadcast::Receiver<Coordi
         match event {
             Ok(event) => on_coordinator_event(&runtime, event),
             Err(broadcast::error::RecvError::Lagged(missed)) => {
-                tracing::error!(%missed, "missed coordinator events");
+                tracing::error!(
+                    %missed,
+                    "this replica fell behind and missed coordinator events; checking for unsent \
+                     replies that it has taken over"
+                );
                 Sender::adopt(&runtime.services);
             }
             Err(broadcast::error::RecvError::Closed) => return,
@@ -219,9 +223,15 @@ async fn listening(runtime: Arc<Runtime>, mut events: broadcast::Receiver<Coordi
 
 fn on_coordinator_event(runtime: &Arc<Runtime>, event: CoordinatorEvent) {
     match event {
-        CoordinatorEvent::Opened { incarnation } => tracing::info!(%incarnation, "session opened"),
+        CoordinatorEvent::Opened { incarnation } => {
+            tracing::info!(%incarnation, "opened a coordinator session")
+        }
         CoordinatorEvent::Lost { incarnation, reason } => {
-            tracing::warn!(%incarnation, ?reason, "session lost");
+            tracing::warn!(
+                %incarnation, ?reason,
+                "session lost; this replica is releasing its chats and will reload them from the \
+                 store"
+            );
             runtime.sender.session_lost();
             runtime.events.emit(Event::LeaseLost { key: "session".to_owned(), reason });
             // What others handle meanwhile makes this memory stale; its checkpoints stay (guarantee E3).
@@ -231,7 +241,7 @@ fn on_coordinator_event(runtime: &Arc<Runtime>, event: CoordinatorEvent) {
             runtime.events.emit(Event::ReplicaIdShared { other });
         }
         CoordinatorEvent::OutboxAdopted { chat } => {
-            tracing::debug!(%chat, "took over an outbox");
+            tracing::debug!(%chat, "took over sending a chat's replies");
             if !Sender::adopt(&runtime.services) {
                 runtime.sender.doubt(chat);
             }

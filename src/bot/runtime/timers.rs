@@ -125,7 +125,10 @@ async fn fire(runtime: Arc<Runtime>, timer: Timer) {
             }
             // Without a session nothing acts; where it is lost, so is this memory.
             Err(error) => {
-                tracing::debug!(chat = %timer.chat, %error, "timer failed to acquire its turn; retrying")
+                tracing::debug!(
+                    chat = %timer.chat, %error,
+                    "failed to acquire the chat's turn for a timer; retrying"
+                )
             }
         }
         let again = runtime.clock.now() + back_off(attempt);

@@ -48,7 +48,10 @@ async fn name_channel_owner(runtime: &Runtime, provider: &str, elected: bool) {
             // A store of the user's own that knows no owners of channels leaves messages where they came in.
             Ok(_) | Err(CommitError::Unsupported { .. }) => return,
             Err(error) => {
-                tracing::warn!(%provider, %error, "failed to record the channel's owner; retrying")
+                tracing::warn!(
+                    %provider, %error,
+                    "failed to record which replica handles this provider's messages; retrying"
+                )
             }
         }
         if !waited(runtime, RESTART_WAIT).await {

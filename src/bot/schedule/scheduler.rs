@@ -226,7 +226,8 @@ impl Worker {
                         return Ok(Some(Claimed { due_ms, by: me, fence, attempt }));
                     }
                     if store.task(&self.id).await.map_err(unread)?.as_ref() == Some(free) {
-                        let why = "the claim on the job was rejected".to_owned();
+                        let why =
+                            "the store rejected this replica's request to run the job".to_owned();
                         return Err(CommitError::Unavailable { why });
                     }
                 }

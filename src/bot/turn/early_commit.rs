@@ -128,7 +128,11 @@ impl Progress {
             Err(why) => Err(why),
         };
         if let Err(why) = written {
-            tracing::warn!(chat = %self.scope.shown(), %why, "failed to clear the stored answer of a failed step");
+            tracing::warn!(
+                chat = %self.scope.shown(), %why,
+                "failed to clear the stored answer of a failed step; the step may fail again with \
+                 the same answer"
+            );
         }
     }
 
@@ -141,7 +145,11 @@ impl Progress {
         let put = match now.map(|_| self.put(true)) {
             Some(Ok(put)) => Some(put),
             Some(Err(why)) => {
-                tracing::warn!(chat = %self.scope.shown(), %why, "failed to serialize a step's checkpoint");
+                tracing::warn!(
+                    chat = %self.scope.shown(), %why,
+                    "failed to serialize a step's checkpoint; a failover would resume from the \
+                     previous one"
+                );
                 self.refused.store(true, Ordering::Release);
                 None
             }
@@ -163,7 +171,11 @@ impl Progress {
                 Err(self.scope.check().err().unwrap_or(LostReason::Superseded))
             }
             Err(error) => {
-                tracing::warn!(chat = %self.scope.shown(), %error, "failed to commit a step's progress");
+                tracing::warn!(
+                    chat = %self.scope.shown(), %error,
+                    "failed to commit a step's progress; its replies stay queued for the next \
+                     commit"
+                );
                 self.scope.put_back(said);
                 self.refused.store(puts, Ordering::Release);
                 match error {

@@ -186,7 +186,11 @@ impl Scope {
                 Err(self.check().err().unwrap_or(LostReason::Superseded))
             }
             Err(error) => {
-                tracing::warn!(chat = %self.shown(), %error, "failed to commit replies early; retrying");
+                tracing::warn!(
+                    chat = %self.shown(), %error,
+                    "failed to store the replies of a running handler or step; they stay queued \
+                     for the next commit"
+                );
                 self.put_back(said);
                 Ok(())
             }

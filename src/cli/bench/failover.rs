@@ -146,7 +146,12 @@ impl Bench {
             Blow::Pair => vec![other, leader],
             Blow::Transport | Blow::Leads => {
                 let polls = self.view.polls;
-                vec![polls.ok_or_else(|| Failure::Other("no replica is polling".to_owned()))?]
+                vec![polls.ok_or_else(|| {
+                    Failure::Other(
+                        "cannot choose a node to stop because no replica is polling for messages"
+                            .to_owned(),
+                    )
+                })?]
             }
         })
     }
@@ -188,7 +193,10 @@ impl Bench {
             }
             self.sink.let_go();
         }
-        Err(Failure::Other(format!("n{} did not process any of its own messages", node + 1)))
+        Err(Failure::Other(format!(
+            "cannot prepare the failover: n{} did not handle any of the messages sent to it",
+            node + 1
+        )))
     }
 
     /// One blow that leaves a reply unsent.

@@ -217,8 +217,9 @@ impl Group {
 
     fn spawn(&mut self, node: usize) -> Result<(), Failure> {
         let log = File::options().create(true).append(true).open(self.log(node));
-        let log = log.map_err(|error| other("cannot write a log", error))?;
-        let err = log.try_clone().map_err(|error| other("cannot write a log", error))?;
+        let log = log.map_err(|error| other("cannot write a node's log file", error))?;
+        let err =
+            log.try_clone().map_err(|error| other("cannot write a node's log file", error))?;
         let mut command = self.network.command(node, &self.program);
         if !self.watched_by.is_empty() {
             command.args(self.watched_by).arg(&self.program);
@@ -322,7 +323,7 @@ impl Group {
                     nodes.iter().map(|node| self.members[*node].pid()).collect::<Result<_, _>>()?;
                 for pid in pids {
                     kill_process(pid, signal)
-                        .map_err(|error| other("cannot signal a node", error))?;
+                        .map_err(|error| other("cannot send a signal to a node", error))?;
                 }
                 Ok(())
             }

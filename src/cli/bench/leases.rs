@@ -58,8 +58,9 @@ pub(crate) async fn run(program: &Path, args: &LeasesArgs) -> Result<Report, Fai
     let (mut renewals, mut counts) = (Vec::new(), Counts::default());
     counts.expired += bots_ended;
     while let Some(ended) = renewing.join_next().await {
-        let holder =
-            ended.map_err(|error| Failure::Other(format!("a lease holder failed: {error}")))??;
+        let holder = ended.map_err(|error| {
+            Failure::Other(format!("a benchmark task that renews leases failed: {error}"))
+        })??;
         counts.lost += holder.lost_turns().await?;
         counts.expired += holder.counts.expired;
         counts.late += holder.counts.late;
@@ -243,8 +244,11 @@ impl Holder {
             let path = format!("turns/{ticket}");
             let asked = (Method::GET, path.as_str(), None, "");
             let answer = self.api.ask(self.node, asked, PATIENCE).await;
-            let (_, body) = answer
-                .ok_or_else(|| Failure::Other(format!("no node responded for ticket {ticket}")))?;
+            let (_, body) = answer.ok_or_else(|| {
+                Failure::Other(format!(
+                    "cannot check whether ticket {ticket} still holds its turn: no node responded"
+                ))
+            })?;
             let held = body["granted"] == true && body["fence"] == *fence;
             lost += u64::from(!held);
         }

@@ -97,7 +97,7 @@ impl Poller {
             let updates = match self.ask(&poll).await {
                 Ok(answer) => answer.updates,
                 Err(error) => {
-                    tracing::debug!(%error, "a poll failed");
+                    tracing::debug!(%error, "failed to poll the simulated platform; retrying");
                     link.connected(TRANSPORT, false);
                     poll.wait = false;
                     tokio::time::sleep(AGAIN).await;

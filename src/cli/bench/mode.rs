@@ -69,7 +69,7 @@ impl Kill {
             Self::Leads => Ok(vec![Blow::Leads]),
             Self::Pair if pairs => Ok(vec![Blow::Pair]),
             Self::Pair => Err(Failure::Usage(format!(
-                "--kill pair --mode {}: the one remaining node of three has no quorum; use \
+                "--kill pair --mode {} stops two of three nodes, which leaves no quorum; use \
                  --nodes 5",
                 mode.name()
             ))),

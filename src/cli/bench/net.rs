@@ -103,7 +103,10 @@ impl Network {
         how: Partition,
     ) -> Result<(), Failure> {
         match self {
-            Self::Loopback => Err(Failure::Other("loopback cannot be partitioned".to_owned())),
+            Self::Loopback => Err(Failure::Other(
+                "cannot simulate a network partition on loopback; use network namespaces"
+                    .to_owned(),
+            )),
             Self::Namespaces(spaces) => spaces.partition(nodes, of, how),
         }
     }

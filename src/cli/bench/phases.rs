@@ -27,7 +27,7 @@ const POINTS: [(&str, &[&[&str]]); 4] = [
             &["session expired", "done=Ok"],
         ],
     ),
-    ("granted", &[&["took over an outbox"]]),
+    ("granted", &[&["took over sending a chat's replies"]]),
 ];
 
 /// How long after `died` each point was first reached in what was logged since; only those that were.
@@ -74,7 +74,7 @@ mod tests {
         assert_eq!(found, [("detected", ms(3)), ("elected", ms(20))]);
         assert!(!are_whole(&found));
         let passed = "2026-01-01T00:00:00.130Z  INFO x: session expired session=7 done=Ok(())\n\
-                      2026-01-01T00:00:00.140Z DEBUG x: took over an outbox chat=c\n";
+                      2026-01-01T00:00:00.140Z DEBUG x: took over sending a chat's replies\n";
         let found = since(died.into(), &[passed.to_owned()]);
         assert_eq!(found, [("detected", ms(30)), ("declared", ms(30)), ("granted", ms(40))]);
         assert!(are_whole(&found));

@@ -83,7 +83,9 @@ impl Drop for Serving {
 
 impl Sink {
     pub(crate) async fn open(network: &Network) -> Result<Self, Failure> {
-        let fault = |error: std::io::Error| Failure::Other(format!("cannot listen: {error}"));
+        let fault = |error: std::io::Error| {
+            Failure::Other(format!("cannot listen for the bot's replies: {error}"))
+        };
         let address = network.far_end().to_string();
         let listener = tokio::net::TcpListener::bind(address).await.map_err(fault)?;
         let base = format!("http://{}", listener.local_addr().map_err(fault)?);

@@ -103,7 +103,7 @@ pub(super) fn serve(
         }
         let chunk = connection.next_chunk().await;
         if let Err(error) = &chunk {
-            tracing::warn!(%error, "closing the connection to a remote bot");
+            tracing::warn!(%error, "closing the connection to a remote bot after an error");
             connection.done = true;
         }
         Some((chunk, connection))

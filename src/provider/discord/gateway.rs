@@ -287,7 +287,9 @@ impl<'a> Gateway<'a> {
                     }
                 }
                 Some(7) => break again("the gateway requested a reconnect"),
-                Some(9) if payload["d"] == true => break again("the session was not ready"),
+                Some(9) if payload["d"] == true => {
+                    break again("Discord interrupted the session, but allows it to resume");
+                }
                 Some(9) => break End::Lost("Discord invalidated the session".to_owned()),
                 Some(11) => beat.answered = true,
                 _ => {}

@@ -73,7 +73,11 @@ impl Discord {
             }
         };
         if tokio::time::timeout(ACKNOWLEDGE_WITHIN, telling).await.is_err() {
-            tracing::warn!(id = %asked.id, "an interaction was not acknowledged in time");
+            tracing::warn!(
+                id = %asked.id,
+                "an interaction was not acknowledged in time; Discord may show it to the user as \
+                 failed"
+            );
         }
         self.interactions.acknowledged(&asked.id);
     }

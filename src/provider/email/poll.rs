@@ -87,7 +87,11 @@ impl Reader<'_> {
                 Err(End::Failed(error)) => return Err(error),
                 Err(End::MailboxError(fault)) => {
                     self.connected(false);
-                    tracing::warn!(provider = %self.email.id, %fault, "the mailbox is unreachable");
+                    tracing::warn!(
+                        provider = %self.email.id, %fault,
+                        "the mailbox is unreachable; no emails are received until the connection \
+                         is restored"
+                    );
                     if fault.is_unlinked() {
                         return Ok(Closed::Unlinked);
                     }

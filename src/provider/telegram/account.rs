@@ -172,7 +172,10 @@ impl Telegram {
                 bad("another program changed or removed this bot's webhook; registering it again"
                     .to_owned());
                 if let Err(error) = self.set_webhook(url, secret).await {
-                    tracing::warn!(provider = %self.id, %error, "failed to register the webhook");
+                    tracing::warn!(
+                        provider = %self.id, %error,
+                        "failed to register the webhook with Telegram; retrying at the next check"
+                    );
                     continue;
                 }
             }

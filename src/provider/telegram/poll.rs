@@ -127,7 +127,7 @@ impl Poller<'_> {
             BotApiError::Said { code: 409, .. } => {
                 tracing::info!(
                     provider = %self.telegram.id,
-                    "polling was interrupted by another poller"
+                    "polling was interrupted because another process is polling with the same token"
                 );
                 if self.rival.lock().came(Instant::now()) {
                     let why = "another program is polling with this token, so each receives only \
@@ -138,7 +138,12 @@ impl Poller<'_> {
                 return Ok(Some(CONFLICT_WAIT));
             }
             BotApiError::Said { retry_after: Some(wait), .. } => return Ok(Some(*wait)),
-            _ => tracing::warn!(provider = %self.telegram.id, %fault, "polling failed"),
+            _ => {
+                tracing::warn!(
+                    provider = %self.telegram.id, %fault,
+                    "failed to poll Telegram for updates; retrying"
+                )
+            }
         }
         Ok(Some(trouble))
     }

@@ -153,7 +153,7 @@ async fn backup(State(inner): State<Arc<NodeState>>) -> Result<impl IntoResponse
         let load = |key: &FileKey| {
             let loaded = runtime.block_on(inner.stop.run_until_cancelled(fetcher.load(key)))?;
             loaded
-                .inspect_err(|error| tracing::debug!(%key, %error, "failed to read a file"))
+                .inspect_err(|error| tracing::debug!(%key, %error, "failed to back up a file"))
                 .ok()?
         };
         let written = write_backup(&path, (&meta, &state), records, load);

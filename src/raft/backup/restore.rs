@@ -257,7 +257,11 @@ impl Drop for Survivor {
         let dir = self.data.root();
         let removed = replacement::remove(&dir.join(RECOVER_DRAFT));
         if let Err(error) = removed.and(replacement::give_member_entries_to_owner(dir)) {
-            tracing::warn!(%error, "failed to clean up {}", dir.display());
+            tracing::warn!(
+                %error,
+                "failed to remove the recovery's temporary files or restore file ownership in {}",
+                dir.display()
+            );
         }
     }
 }

@@ -230,11 +230,18 @@ pub(super) async fn change(
             Err(MembershipError::NotLeader)
         }
         Ok(Err(error)) => {
-            tracing::warn!(%error, "a membership change failed");
+            tracing::warn!(
+                %error,
+                "a membership change failed; check the cluster status before you retry"
+            );
             Err(MembershipError::Unconfirmed { within })
         }
         Err(_) => {
-            tracing::warn!(node_id = member.id(), "a membership change was not confirmed in time");
+            tracing::warn!(
+                node_id = member.id(),
+                "a membership change was not confirmed in time; it may still take effect, so check \
+                 the cluster status"
+            );
             Err(MembershipError::Unconfirmed { within })
         }
     }

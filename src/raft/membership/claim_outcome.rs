@@ -43,7 +43,11 @@ pub(crate) async fn refused(dir: &DataDir, why: String) -> NodeError {
     })
     .await;
     if let Ok(Err(error)) = done {
-        tracing::error!(%error, "failed to mark the data directory as a copy");
+        tracing::error!(
+            %error,
+            "failed to mark the data directory as a copy of one that is in use; do not start a \
+             node on it"
+        );
     }
     NodeError::Open(OpenError::Copied { dir: dir.root().to_owned(), why })
 }

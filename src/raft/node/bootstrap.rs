@@ -343,7 +343,11 @@ async fn record_origin(inner: &NodeState) {
     let Ok(dir) = inner.dir() else { return };
     let address = inner.options.advertise.clone();
     if let Ok(Err(error)) = env::off_thread(move || dir.origin().record(&address)).await {
-        tracing::warn!(%error, "failed to record this node's address in the data directory");
+        tracing::warn!(
+            %error,
+            "failed to record this node's address in the data directory; the record is used to \
+             detect copies of the directory"
+        );
     }
 }
 

@@ -56,7 +56,10 @@ pub(crate) async fn watch(member: Arc<Member>) {
         }
         let stalled = member.log.stalled_for().filter(|stalled| *stalled > stall_max(&member));
         if let Some(stalled) = stalled {
-            tracing::warn!(?stalled, "the disk is not responding");
+            tracing::warn!(
+                ?stalled,
+                "the disk is not responding, so this node cannot acknowledge writes; check the disk"
+            );
         }
         if (is_short || stalled.is_some()) && member.leader() == Leader::Here {
             let within = member.timing.election_max * 3;

@@ -95,7 +95,11 @@ impl NodeState {
             let dir = self.options.dir.display().to_string();
             return Err(NodeError::Unrecoverable { dir, why: why.to_owned() });
         }
-        tracing::error!(node_id = lost.node_id, why, "rejoining as a new node");
+        tracing::error!(
+            node_id = lost.node_id,
+            why,
+            "this node's data cannot be trusted, so it is rejoining as a new node"
+        );
         // Once is enough: the nonce that was asked under must stay, or one rejoin becomes two.
         if let Some(doubt) = doubt {
             // Stamped first: where the setting aside is cut off, the next opening goes on with it.
@@ -242,14 +246,16 @@ impl NodeState {
         self.dir.lock().take();
         if let Some(member) = member {
             if let Err(error) = member.raft.shutdown().await {
-                tracing::warn!(%error, "Raft did not stop cleanly");
+                tracing::warn!(%error, "Raft did not stop cleanly; continuing the shutdown");
             }
             member.state.close().await;
             member.log.close().await;
         }
         self.tasks.close();
         if tokio::time::timeout(Duration::from_secs(5), self.tasks.wait()).await.is_err() {
-            tracing::warn!("some of the node's tasks did not stop in time");
+            tracing::warn!(
+                "some of the node's tasks did not stop in time; continuing the shutdown"
+            );
         }
     }
 }

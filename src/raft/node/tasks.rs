@@ -187,7 +187,11 @@ async fn follow_changes(inner: Arc<NodeState>, member: Arc<Member>) {
         if let Ok(dir) = inner.dir()
             && let Ok(Err(error)) = crate::env::off_thread(move || dir.remember_peers(peers)).await
         {
-            tracing::warn!(%error, "failed to save the peer list");
+            tracing::warn!(
+                %error,
+                "failed to save the peer list; after a restart, this node may use outdated \
+                 addresses"
+            );
         }
         if metrics.changed().await.is_err() {
             return;

@@ -356,7 +356,8 @@ impl Proposals {
                     lane = number,
                     serial = batch.serial,
                     next,
-                    "the cluster never applied an earlier batch of commands; continuing at the expected batch number"
+                    "the cluster never applied an earlier batch of commands from this node; \
+                     renumbering the current batch and resending it"
                 );
                 batch.serial = next;
                 proposal = Proposal::seal(&batch);

@@ -56,7 +56,7 @@ pub(crate) async fn send(
             Err(RequestError::Broken("connection reset by peer".to_owned()))
         }
         Some(Part::Chunk(_) | Part::End) => {
-            Err(RequestError::Broken("an answer without head".to_owned()))
+            Err(RequestError::Broken("the response has no headers".to_owned()))
         }
     }
 }

@@ -262,9 +262,11 @@ impl Net {
         *copy.headers_mut() = request.headers().clone();
         if let Some(body) = request.body() {
             // Streams are read before they are sent here.
-            let bytes = body
-                .as_bytes()
-                .ok_or_else(|| RequestError::Broken("a streamed body".to_owned()))?;
+            let bytes = body.as_bytes().ok_or_else(|| {
+                RequestError::Broken(
+                    "the simulated network does not support streamed request bodies".to_owned(),
+                )
+            })?;
             *copy.body_mut() = Bytes::copy_from_slice(bytes);
         }
         let exchange = inner.next();
@@ -379,7 +381,7 @@ impl Net {
         let (first, known) = *inner.applied.entry(index).or_insert((host, hash));
         if known != hash {
             inner.faults.push(format!(
-                "hosts {first} and {host} applied different things as entry {index}"
+                "hosts {first} and {host} applied different entries at log index {index}"
             ));
         }
     }

@@ -77,7 +77,7 @@ pub struct Identity {
     pub peers: Vec<KnownPeer>,
 }
 
-/// A record of one opening of a data directory.
+/// A record that is written each time a node opens its data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Boot {
     /// How many times the directory has been opened, including this time.
@@ -119,7 +119,7 @@ impl Drop for Inner {
             tracing::error!(
                 %error,
                 dir = %self.root.display(),
-                "failed to unlock the data directory"
+                "failed to unlock the data directory; it stays locked until this process exits"
             );
             std::mem::forget(self.lock.take());
         }
@@ -312,7 +312,10 @@ impl DataDir {
 
     /// Marks the directory as unusable until [`DataDir::set_aside`] is called.
     pub fn quarantine(&self, why: &str) -> Result<(), OpenError> {
-        tracing::error!(dir = %self.inner.root.display(), why, "data directory quarantined");
+        tracing::error!(
+            dir = %self.inner.root.display(), why,
+            "data directory quarantined; its data is kept for inspection but will not be used"
+        );
         store(&self.inner.root.join("quarantine"), Kind::Quarantine, why)
     }
 

@@ -109,7 +109,8 @@ impl DiskSpace {
             Err(error) => {
                 tracing::warn!(
                     %error,
-                    "failed to read the free disk space of {}", self.root.display()
+                    "failed to read the free disk space of {}; using the previous measurement",
+                    self.root.display()
                 );
                 return self.is_short();
             }
@@ -151,7 +152,8 @@ impl DiskSpace {
         if let Err(error) = kept {
             tracing::warn!(
                 %error,
-                "failed to update the reserved disk space in {}", path.display()
+                "failed to update {}, the file that reserves disk space for emergencies",
+                path.display()
             );
         }
     }

@@ -72,7 +72,11 @@ impl Occupancy {
         let place = place(lock).map_err(OpenError::io(&path, "identifying the lock file"))?;
         // Damaged, it proves nothing; that is no reason not to start.
         let before: Option<Record> = load(&path, Kind::Process).unwrap_or_else(|error| {
-            tracing::warn!(%error, "failed to read the record of the previous process");
+            tracing::warn!(
+                %error,
+                "failed to read which process last used this data directory; that process's chats \
+                 may not fail over until its lease expires"
+            );
             None
         });
         let mut predecessors = match before {

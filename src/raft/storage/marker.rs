@@ -103,7 +103,9 @@ impl Marker {
         let slots = [0, 1].map(|slot| decode(bytes.get(slot * SLOT_BYTES..).unwrap_or_default()));
         let newest = slots.into_iter().flatten().max_by_key(|(sequence, ..)| *sequence);
         let Some((sequence, durable, tail)) = newest else {
-            return Ok(Some(Err("neither slot of log.marker is readable".to_owned())));
+            return Ok(Some(Err(
+                "both copies of the record in log.marker are unreadable".to_owned()
+            )));
         };
         let open = || {
             let file = File::options().write(true).open(&path)?;
@@ -134,7 +136,10 @@ impl Marker {
             self.sequence += 1;
             let bytes = encode(self.sequence, &durable, tail);
             let path = self.path.display();
-            assert!(bytes.len() <= SLOT_BYTES, "{path}: a marker slot exceeds its sector");
+            assert!(
+                bytes.len() <= SLOT_BYTES,
+                "{path}: the marker record does not fit in one disk sector"
+            );
             let at = (self.sequence % 2) * SLOT_BYTES as u64;
             self.file.write_all_at(&bytes, at)?;
             self.file.sync_data()?;

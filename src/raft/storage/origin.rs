@@ -44,7 +44,11 @@ impl Origin {
         let path = root.join("origin");
         // Damaged, it proves nothing; then others are asked.
         let recorded = load(&path, Kind::Origin).unwrap_or_else(|error| {
-            tracing::warn!(%error, "failed to read the directory's previous address");
+            tracing::warn!(
+                %error,
+                "failed to read the address at which this data directory was last used; the other \
+                 nodes will be queried instead"
+            );
             None
         });
         let place = place(lock).ok().filter(LockIdentity::is_certain);

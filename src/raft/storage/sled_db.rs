@@ -153,7 +153,11 @@ impl Trouble {
             Self::System(error) => Err(OpenError::io(dir, "opening the database")(error)),
             Self::Other(why) if has_room() => Ok(why),
             trouble => {
-                tracing::warn!(%trouble, dir = %dir.display(), "failed to open a database");
+                tracing::warn!(
+                    %trouble, dir = %dir.display(),
+                    "failed to open a database, probably because the disk is full; free some disk \
+                     space"
+                );
                 Err(OpenError::full(dir, "opening the database"))
             }
         }

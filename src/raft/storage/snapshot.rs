@@ -93,7 +93,7 @@ impl Snapshots {
                     tracing::error!(
                         %error,
                         path = %path.display(),
-                        "moved a corrupt snapshot aside"
+                        "a snapshot is corrupt; renaming it to *.damaged and continuing without it"
                     );
                     let aside = path.with_extension("damaged");
                     fs::rename(&path, &aside)

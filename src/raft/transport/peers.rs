@@ -515,7 +515,10 @@ impl Peers {
                 }
                 if let Refusal::RestoredDirectory { why, copy } = &refusal {
                     if self.doubt.set(why.clone()).is_ok() {
-                        tracing::error!(%address, why, "a peer rejected this data directory");
+                        tracing::error!(
+                            %address, why,
+                            "a peer rejected this data directory as an outdated or duplicate copy"
+                        );
                     }
                     if *copy {
                         self.is_copy(why).await;

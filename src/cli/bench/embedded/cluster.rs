@@ -262,7 +262,7 @@ impl Cluster {
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
-        Err("leadership did not move".into())
+        Err("failed to transfer leadership to the node that the benchmark needs".into())
     }
 
     async fn yield_to_this_node(&self, status: &Status) -> Result<(), Fault> {
@@ -318,7 +318,7 @@ fn free_address() -> Result<String, Fault> {
             return Ok(format!("127.0.0.1:{port}"));
         }
     }
-    Err("no free port".into())
+    Err("cannot find a free loopback port between 14000 and 32000".into())
 }
 
 async fn count_request(

@@ -228,7 +228,8 @@ pub(crate) async fn many(
     });
     try_join_all(workers).await?;
     coordinator.close().await?;
-    let meter = Arc::into_inner(meter).ok_or("a worker is still running")?;
+    let meter = Arc::into_inner(meter)
+        .ok_or("cannot collect the results because a benchmark worker is still running")?;
     Ok(meter.finish(&chats))
 }
 
@@ -304,6 +305,7 @@ pub(crate) async fn over_http(
     });
     try_join_all(workers.map(|worker| async { task::spawn(worker).await? })).await?;
     cluster.api().await?.call("DELETE", &format!("sessions/{session}"), "").await?;
-    let meter = Arc::into_inner(meter).ok_or("a worker is still running")?;
+    let meter = Arc::into_inner(meter)
+        .ok_or("cannot collect the results because a benchmark worker is still running")?;
     Ok(meter.finish(&chats))
 }

@@ -100,7 +100,9 @@ impl User {
         link.deliver(vec![Message::text(&id, self.chat.clone(), "next")]).await?;
         match tokio::time::timeout(PATIENCE, self.heard.recv()).await? {
             Some(answered) if answered == id => Ok(()),
-            other => Err(format!("{id} was answered by {other:?}").into()),
+            other => {
+                Err(format!("expected the reply to message {id}, but received {other:?}").into())
+            }
         }
     }
 }
@@ -158,7 +160,8 @@ pub(crate) async fn through_bot(
     let (took, cpu) =
         tokio::try_join!(try_join_all(workers), CpuTime::under_load(cluster, length))?;
     bot.stop().await?;
-    let meter = Arc::into_inner(meter).ok_or("a worker is still running")?;
+    let meter = Arc::into_inner(meter)
+        .ok_or("cannot collect the results because a benchmark worker is still running")?;
     // An answer of another message, or none, has ended the run with an error.
     let checks = Checks::default();
     let many = Many { per_second: meter.per_second(), grants: took.concat(), checks };

@@ -47,7 +47,8 @@ pub(super) fn is_saving(pid: u32) -> bool {
 /// The name in a `stat` file, and its user and system time together.
 fn named_time(stat: &str) -> Result<(&str, f64), Fault> {
     let named = stat.split_once('(').and_then(|(_, rest)| rest.rsplit_once(')'));
-    let (name, fields) = named.ok_or("the process's stat file contains no name")?;
+    let (name, fields) =
+        named.ok_or("cannot measure CPU time: the stat file in /proc has no process name")?;
     let ticks = fields.split_ascii_whitespace().skip(11).take(2).map(str::parse::<f64>);
     Ok((name, ticks.sum::<Result<f64, _>>()? * TICK_US))
 }

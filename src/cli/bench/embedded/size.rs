@@ -112,7 +112,13 @@ async fn idle(
     seconds: u32,
     report: &mut Report,
 ) -> Result<(), Fault> {
-    let (client, pid) = (cluster.client()?, cluster.pids().next().ok_or("no other node")?);
+    let (client, pid) = (
+        cluster.client()?,
+        cluster
+            .pids()
+            .next()
+            .ok_or("cannot measure idle CPU time because no other node is running")?,
+    );
     let (began, before) = (Instant::now(), process::time_us(pid)?);
     for _ in 0..seconds {
         for path in paths {

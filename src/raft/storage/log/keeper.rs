@@ -337,7 +337,9 @@ impl SledWriter {
             guarded(|| recover::plan_truncation(&self.db, plan_to)).and_then(|plan| plan),
         );
         let (last, hash) = match (keep, plan.last) {
-            (Some(keep), None) => fatal("truncating the log failed", &format!("no entry {keep}")),
+            (Some(keep), None) => {
+                fatal("truncating the log failed", &format!("entry {keep} is missing"))
+            }
             (Some(_), Some((last, hash))) => (Some(last), hash),
             (None, _) => {
                 (self.base.map(|base| base.log_id), self.base.map_or(chunk::SEED, |base| base.hash))
@@ -374,7 +376,7 @@ impl SledWriter {
             Some((entry, hash)) if entry.log_id == upto || inside => hash,
             // The log begins after it: there is nothing to remove, and the chain begins where it did.
             None if inside && self.base.is_none() && self.begins_after(upto.index) => chunk::SEED,
-            None if inside => fatal("purging the log failed", &format!("no entry {upto}")),
+            None if inside => fatal("purging the log failed", &format!("entry {upto} is missing")),
             // Beyond the log's end, after a snapshot was installed: the chain begins anew.
             _ => chunk::jump(&upto),
         };

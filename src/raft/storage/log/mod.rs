@@ -204,7 +204,10 @@ impl LogStore {
         if let Some(writer) = writer {
             let joined = tokio::task::spawn_blocking(move || writer.join()).await;
             if !matches!(joined, Ok(Ok(()))) {
-                tracing::error!("the log thread did not stop cleanly");
+                tracing::error!(
+                    "the thread that writes the Raft log did not stop cleanly; the log is verified \
+                     at the next start"
+                );
             }
         }
     }

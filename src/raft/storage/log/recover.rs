@@ -239,7 +239,10 @@ impl Walk {
             if base.log_id.index == marked.index {
                 let fits = base.log_id == marked && base.hash == durable.hash;
                 return fits.then_some(()).ok_or_else(|| {
-                    format!("the log base {} differs from the acknowledged one", base.log_id)
+                    format!(
+                        "the log starts after entry {}, which differs from the acknowledged entry",
+                        base.log_id
+                    )
                 });
             }
         }

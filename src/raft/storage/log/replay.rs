@@ -63,7 +63,8 @@ pub(crate) fn join(
     if counted.first().and_then(begin) == Some(Begin::Direct) {
         return match counted {
             [_] => Ok(replay), // Sled was being changed; what it has is what there is.
-            _ => Err("log.tail continues past a write that bypassed it".to_owned()),
+            _ => Err("log.tail has unexpected records after an unfinished direct write to the log"
+                .to_owned()),
         };
     }
     if let Some(found) = counted.iter().find(|found| found.has_hole) {
@@ -129,7 +130,11 @@ fn beyond(sled: &Durable, record: &Record, first: &mut Option<u64>) -> Result<Ve
         let entry = entry?;
         let log_id = chunk::log_id(entry)?;
         if last.is_some_and(|last| last.index + 1 != log_id.index || last > log_id) {
-            return Err(format!("entry {} of log.tail follows {}", log_id.index, text(last)));
+            return Err(format!(
+                "log.tail is out of order: entry {} follows {}",
+                log_id.index,
+                text(last)
+            ));
         }
         first.get_or_insert(log_id.index);
         count += 1;

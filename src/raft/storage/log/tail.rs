@@ -201,7 +201,7 @@ impl Tail {
         self.encode(&head, body);
         assert!(
             self.at + self.buffer.len() <= self.half_bytes,
-            "a record exceeds its half of log.tail"
+            "a record does not fit in the space reserved for it in log.tail"
         );
         let at = (generation % 2) as usize * self.half_bytes + self.at;
         self.file.write_all_at(&self.buffer, at as u64)?;
@@ -271,7 +271,12 @@ fn read_synced(path: &Path) -> io::Result<Option<Vec<u8>>> {
     let mut bytes = vec![0; len];
     for (number, page) in bytes.chunks_mut(PAGE).enumerate() {
         if let Err(error) = file.read_exact_at(page, (number * PAGE) as u64) {
-            tracing::warn!(%error, page = number, "a page of {} is not readable", path.display());
+            tracing::warn!(
+                %error,
+                page = number,
+                "cannot read a page of {}; trying the other copy of its records; check the disk",
+                path.display()
+            );
             page.fill(0);
         }
     }
@@ -310,7 +315,7 @@ fn read_half(half: u64, first: &[u8], second: &[u8]) -> Option<Generation> {
         tracing::warn!(
             generation = number,
             records = repaired,
-            "only one of two copies of some log records was readable"
+            "only one of two copies of some log records was readable; using that copy"
         );
     }
     let expected = records.len() as u64;

@@ -316,7 +316,10 @@ impl Writer {
         self.send(work);
         let end = self.synced();
         if end.vote != vote {
-            fatal("the log and its tail have diverged", &format!("votes {:?}, {vote:?}", end.vote));
+            fatal(
+                "the log and its tail have diverged",
+                &format!("the log has vote {:?}, but the tail has vote {vote:?}", end.vote),
+            );
         }
         self.after = end.clone();
         self.before = end;

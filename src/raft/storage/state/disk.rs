@@ -189,7 +189,8 @@ impl Disk {
             Some((committed, form)) => {
                 if committed.generation != self.known.generation {
                     return Err(Failed::broken(
-                        "a committed save point belongs to a different generation of records",
+                        "the last saved state belongs to a different generation of the state \
+                         database",
                     )
                     .into());
                 }
@@ -473,7 +474,10 @@ impl Disk {
     fn tidy(&mut self, from: &[u8], to: &[u8]) -> Result<(), Failed> {
         match self.clear(from, to) {
             Err(Failed::Broken(why)) => {
-                tracing::warn!(why, "failed to remove old state records");
+                tracing::warn!(
+                    why,
+                    "failed to remove old state records; they are unused but occupy disk space"
+                );
                 Ok(())
             }
             done => done,

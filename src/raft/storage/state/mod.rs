@@ -349,10 +349,16 @@ impl StateStore {
             let joined = tokio::task::spawn_blocking(move || saver.join());
             match tokio::time::timeout(CLOSE_WITHIN, joined).await {
                 Ok(Ok(Ok(()))) => {}
-                Ok(_) => tracing::error!("the state thread did not stop cleanly"),
+                Ok(_) => tracing::error!(
+                    "the thread that saves the state did not stop cleanly; the next start replays \
+                     unsaved changes from the log"
+                ),
                 // Nothing needs what it was about to write.
                 Err(_) => {
-                    tracing::error!("timed out saving the state to disk; leaving it unchanged")
+                    tracing::error!(
+                        "timed out saving the state at shutdown; the next start replays unsaved \
+                         changes from the log"
+                    )
                 }
             }
         }

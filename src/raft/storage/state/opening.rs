@@ -71,7 +71,10 @@ fn set_aside(dir: &DataDir, why: &Failed) -> Result<(), OpenError> {
     let root = dir.root();
     let state = root.join("state");
     let aside = root.join(format!("{ASIDE}{}", dir.boot().counter));
-    tracing::error!(%why, aside = %aside.display(), "moved corrupt state aside");
+    tracing::error!(
+        %why, aside = %aside.display(),
+        "moved corrupt state aside; rebuilding it from the snapshot and log"
+    );
     let set_aside = || {
         for found in fs::read_dir(root)? {
             let found = found?;
@@ -135,7 +138,12 @@ fn newest(
             Err(error) if snapshot::is_newer(&error) => {
                 return Err(OpenError::Newer { dir: root.to_owned(), why: error.to_string() });
             }
-            Err(error) => tracing::error!(%error, "failed to load the snapshot"),
+            Err(error) => {
+                tracing::error!(
+                    %error,
+                    "failed to load the snapshot; trying to rebuild the state without it"
+                )
+            }
         }
     }
     Ok(match save_point {

@@ -141,7 +141,11 @@ impl PageSource for Source {
         self.read_bodies(at).unwrap_or_else(|why| {
             // An opening reads no bodies. Without the file it finds the save point damaged, and sets it aside.
             if let Err(error) = fs::rename(&self.path, self.path.with_extension("damaged")) {
-                tracing::error!(%error, "failed to move the corrupt pages aside");
+                tracing::error!(
+                    %error,
+                    "failed to rename the corrupt state file, so the next start may fail on it \
+                     again"
+                );
             }
             fatal(
                 "the state on disk is corrupt (check the disk; the next start rebuilds the state \

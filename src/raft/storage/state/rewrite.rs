@@ -61,7 +61,10 @@ pub(crate) fn finish(root: &Path) -> io::Result<()> {
     }
     for left in [beside(root), before(root)] {
         if let Err(error) = remove(&left) {
-            tracing::warn!(%error, left = %left.display(), "failed to remove leftover state files");
+            tracing::warn!(
+                %error, left = %left.display(),
+                "failed to remove leftover state files; they are unused but occupy disk space"
+            );
         }
     }
     Ok(())
@@ -125,7 +128,11 @@ impl Rewrite {
         if written.is_err()
             && let Err(error) = remove(&beside(&self.root))
         {
-            tracing::warn!(%error, "failed to remove an incomplete rewrite of the state");
+            tracing::warn!(
+                %error,
+                "failed to remove an incomplete copy of the state; it is unused but occupies disk \
+                 space"
+            );
         }
         let (new, saved) = written?;
         *old = Some(self.change_places(old.take(), new, waits)?);
@@ -169,7 +176,10 @@ impl Rewrite {
         renamed().map_err(Failed::broken)?;
         let (db, sync) = self.open(&place(root))?;
         if let Err(error) = remove(&before(root)) {
-            tracing::warn!(%error, "failed to remove old state records");
+            tracing::warn!(
+                %error,
+                "failed to remove old state records; they are unused but occupy disk space"
+            );
         }
         Ok(Disk::of(db, sync, known, pages, waits))
     }

@@ -225,7 +225,8 @@ impl Saver {
                 Err(error) => {
                     tracing::warn!(
                         %error,
-                        "failed to start a background thread to write the state"
+                        "failed to start a background thread to write the state; writing it at \
+                         normal priority"
                     );
                     run()
                 }

@@ -47,8 +47,8 @@ impl Spill {
         if let Err(why) = self.write(loading) {
             tracing::warn!(
                 %why,
-                "failed to write the snapshot to disk; keeping the rest in memory until the next \
-                 save point"
+                "failed to write the snapshot to disk; keeping the rest in memory until the state \
+                 is next saved"
             );
             self.has_failed = true;
         }

@@ -118,7 +118,7 @@ pub(crate) fn staged(
             let blocks = (0..count).map(move |number| {
                 let block = sled(|| db.get(block_key(number)))?;
                 let missing =
-                    || Failed::broken(format!("block {number} of a save point is missing"));
+                    || Failed::broken(format!("block {number} of the last saved state is missing"));
                 unpack(&block.ok_or_else(missing)?)
             });
             Box::new(blocks.flat_map(|block| match block {
