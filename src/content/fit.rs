@@ -471,7 +471,7 @@ mod tests {
                 "buttons: 11, but Phone allows 10",
             ),
             (text.clone().buttons(["a", "a"]), r#"have the id "a""#),
-            (text.clone().buttons([Button::new("x".repeat(65), "a")]), "a choice's ID is 65"),
+            (text.clone().buttons([Button::new("x".repeat(65), "a")]), "a choice's id is 65"),
             (text.clone().link("here", "shop"), "scheme is missing"),
             (text.clone().link("", "https://a.example"), "empty title in links"),
             (Content::photo("https://"), "host is missing"),

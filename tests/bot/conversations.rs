@@ -319,7 +319,9 @@ async fn h2_a_bot_that_cannot_be_built_says_everything_that_is_wrong() {
         .await
         .unwrap_err();
     let text = error.to_string();
-    for fault in ["no provider", "two flows are named \"talk\"", "two handlers for \"a\""] {
+    for fault in
+        ["no provider", "two flows are named \"talk\"", "two handlers are registered for \"a\""]
+    {
         assert!(text.contains(fault), "{text:?} lacks {fault:?}");
     }
     assert_eq!(error.faults.len(), 3);

@@ -173,7 +173,10 @@ async fn o1_whatsapp_gets_each_kind_as_it_has_it() {
     let many = Content::text("x").buttons((0..11).map(|n| n.to_string()));
     let refused = bot.handle().post(&chat, many).await.unwrap_err();
     assert!(matches!(refused, PostError::Content(_)), "{refused}");
-    assert_eq!(refused.to_string().split(';').next(), Some("11 buttons, and WhatsApp takes 10"));
+    assert_eq!(
+        refused.to_string().split(';').next(),
+        Some("too many choices in buttons: 11, but WhatsApp allows 10")
+    );
     let four = Content::text("x".repeat(1_500)).buttons(["1", "2", "3", "4"]);
     bot.handle().post(&chat, four).await.unwrap();
     until("it is two messages", || graph.calls().len() == 18).await;

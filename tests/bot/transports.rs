@@ -121,7 +121,7 @@ async fn d3_a_standby_is_not_ready_and_sends_nothing() {
         "{error:?}"
     );
     let said = error.to_string();
-    assert!(said.contains("r1 does") && said.contains("Bot::ready()"), "{said}");
+    assert!(said.contains("current holder: r1") && said.contains("Bot::ready()"), "{said}");
     assert_eq!(a.provider.user("ann").heard(), []);
 
     bots.kill(a).await;

@@ -136,7 +136,7 @@ fn k5_files_that_no_peer_would_believe_are_refused_at_the_start() {
     fs::write(&files.key, KeyPair::generate().unwrap().serialize_pem()).unwrap();
     refused("does not match the certificate");
     fs::write(&files.certificate, "hello").unwrap();
-    refused("cert.pem holds no certificate");
+    refused("cert.pem does not contain a PEM-encoded certificate");
     fs::remove_file(&files.certificate).unwrap();
     let (code, said) = ask(&["status", "--tls-ca", "ca.pem"]);
     assert!(code == 2 && said.contains("`tls_cert` is not set"), "{said}");

@@ -293,7 +293,7 @@ mod tests {
     fn case_h7_a_checkpoint_of_a_newer_format_says_so() {
         let row = GOLDEN[0].replace(r#""format":1"#, r#""format":2"#);
         let error = Checkpoint::decode(row.as_bytes()).unwrap_err();
-        assert_eq!(error, "format 2 is newer than 1");
+        assert!(error.contains("format 2 is newer than the supported format 1"), "{error}");
     }
 
     proptest::proptest! {

@@ -49,7 +49,10 @@ impl NodeState {
         StatusReport {
             impaired: impaired.collect(),
             can_commit: member.is_some() && verdict.as_ref().is_none_or(|known| known.can_commit),
-            disk_free_bytes: free_bytes(&self.options.dir).ok(),
+            // The real disk must not influence a simulation, or a seed would not replay.
+            disk_free_bytes: free_bytes(&self.options.dir)
+                .ok()
+                .filter(|_| !self.options.is_simulated()),
             files: self.known_files(&status),
             status,
         }
