@@ -123,7 +123,7 @@ impl Composed {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/Dockerfile");
         run(Command::new("docker")
             .env("DOCKER_BUILDKIT", "0")
-            .args(["build", "--label", &format!("tag={tag}"), "--tag", &image, "--file"])
+            .args(["build", "--label", &format!("tag={image}"), "--tag", &image, "--file"])
             .arg(file)
             .arg(&context));
         image

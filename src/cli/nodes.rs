@@ -151,7 +151,9 @@ pub(crate) async fn replace(settings: &Settings, args: &ReplaceArgs) -> Result<S
         };
         match asked.await {
             // A new node that joins changes the membership, too.
-            Err(Failure::Refused(why) | Failure::Usage(why)) if Instant::now() < until => {
+            Err(Failure::Refused(why) | Failure::Usage(why) | Failure::Leaderless(why))
+                if Instant::now() < until =>
+            {
                 waits.say(why);
                 tokio::time::sleep(AGAIN).await;
             }

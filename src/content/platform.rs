@@ -335,7 +335,7 @@ impl Platform {
         self
     }
 
-    /// Declares support for lists of up to `max` rows in total, whose titles fit within `title`.
+    /// Declares support for lists of up to `max` rows in total. `title` limits the length of a title.
     /// Choices that do not fit as buttons become a list.
     #[must_use]
     pub fn rows(mut self, max: usize, title: Bound) -> Self {

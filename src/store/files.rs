@@ -102,7 +102,12 @@ pub(crate) async fn load(store: &GroupStore, id: BlobId) -> Result<Option<Bytes>
     };
     let Some(record) = record else { return Ok(None) };
     let room = file_room(recorded_size(&record.value)).await;
-    let found = blobs.load(store.prefix(), id).await;
+    let mut found = blobs.load(store.prefix(), id).await;
+    if matches!(found, Ok(None)) {
+        // The members may have changed during the search, so a loss is confirmed on an up-to-date node.
+        store.read(&row(id), Consistency::Linearizable).await?;
+        found = blobs.load(store.prefix(), id).await;
+    }
     let found = found.map_err(|error| StoreError::Unavailable { why: error.to_string() })?;
     Ok(found.map(|bytes| room.hold(bytes)))
 }

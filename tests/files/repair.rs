@@ -63,7 +63,7 @@ async fn s1_a_node_that_lacks_files_does_not_count_for_can_stop_leave_or_the_tol
     succeeds(&cluster, 0, &["can-stop", "n3", "--wait", "60s"]).await;
     until_tolerance(&cluster, 1, 0).await;
     assert!(has_metric(&cluster, 2, "botmesh_files_missing 1").await);
-    assert!(cluster.is_ready(2).await, "it still serves");
+    until("it still serves", async || cluster.is_ready(2).await).await;
     let (_, output) = run_at(&cluster, 0, &["doctor", "--dir", &path(&cluster, "n1")]).await;
     assert!(output.contains("n3 is missing 1 of 1"), "{output}");
     let (code, output) = run_at(&cluster, 0, &["leave", "n2"]).await;

@@ -137,7 +137,7 @@ pub(crate) struct SizeArgs {
     /// Number of replies that each chat receives
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub(crate) replies: u32,
-    /// Leave each chat waiting in a conversation of a persistent flow
+    /// Start a persistent conversation in each chat and leave it open
     #[arg(long)]
     pub(crate) conversations: bool,
     /// Unload a conversation after its chat has been idle for this long

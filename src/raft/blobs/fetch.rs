@@ -38,7 +38,10 @@ impl<'a> Fetcher<'a> {
 
     /// Downloads a file. Returns `None` if every other member responds that it has no intact copy.
     pub(super) async fn download(&self, key: &FileKey) -> Result<Option<Bytes>, PeerError> {
-        let (mut failed, mut unreachable) = (None, None);
+        // A joining node has a state before it knows the current members. Asking too few would declare the file lost.
+        let knows_members = self.member.caught_up() && self.member.peer(self.member.id()).is_some();
+        let joining = || BlobError::new("this node is still joining the cluster; retry shortly");
+        let (mut failed, mut unreachable) = (None, (!knows_members).then(joining));
         for peer in others(self.member) {
             if self.unreachable.lock().contains(&peer) {
                 unreachable.get_or_insert(BlobError::new(format!("node {peer} is unreachable")));

@@ -147,8 +147,7 @@ impl Saver {
             // Whatever became of it: memory, log and snapshot have the state, and it is tried again.
             tracing::warn!(
                 %why,
-                "failed to rewrite the state; until that succeeds, a restart replays more of the \
-                 log"
+                "failed to save the state to disk; restarts are slower until a save succeeds"
             );
             // What changed since the last save point is not in records that stay.
             self.replica.write().detached = true;
