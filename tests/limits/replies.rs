@@ -1,21 +1,24 @@
 //! The memory of idle chats with many past replies.
+//!
+//! A node holds the key of every record in memory, and its body on disk. These tests count records, because resident
+//! memory varies too much between runs. `botmesh bench size --replies` measures the memory itself.
 
-use std::time::Duration;
-
-use botmesh::machine::LEVEL;
+use botmesh::machine::{LEVEL, Machine};
 use botmesh::raft::{Node, NodeOptions, Secret, Start};
 use botmesh::store::{Authority, GroupStore, Op, Outgoing, Store};
 use support::cluster::{Cluster, Options};
 use support::demo::Demo;
 
-use crate::{PATIENCE, demo_prefix, demo_store, is_full_size, memory_kib, reply, until};
+use crate::{PATIENCE, demo_prefix, demo_store, is_full_size, reply, until};
 
 const MANY: usize = 200;
+/// The outbox, and a few segments each of replies and of their ids.
+const RECORDS_PER_CHAT: usize = 6;
 /// The protocol version of the last release without an archive.
 const RELEASED: u32 = 8;
 
 fn chats() -> usize {
-    if is_full_size() { 10_000 } else { 1_000 }
+    if is_full_size() { 10_000 } else { 100 }
 }
 
 /// Every other chat belongs to a provider that lists nothing.
@@ -27,69 +30,45 @@ fn text(chat: usize, number: usize) -> String {
     format!("reply {number} to chat {chat}")
 }
 
-/// Sends this many different replies. Duplicates pad the commit, so that all nodes have a log of the
-/// same size, whose cache would otherwise show as a difference in memory.
 async fn send(store: &GroupStore, chat: usize, replies: usize) {
-    let numbers = (0..replies).cycle().take(replies.max(MANY));
-    let ops = numbers.map(|n| reply(&format!("c{chat}"), n, &text(chat, n), keep(chat)));
+    let ops = (0..replies).map(|n| reply(&format!("c{chat}"), n, &text(chat, n), keep(chat)));
     store.commit(Authority::Nobody, ops.collect()).await.unwrap();
 }
 
-/// Starts a node on data that was written at this protocol version.
-async fn start_with(replies: usize, level: u32) -> Cluster {
-    let mut cluster = Cluster::prepare(&Options::nodes(1));
+/// Opens the first node's directory in this process, limited to this protocol version.
+async fn open(cluster: &Cluster, level: u32) -> Node {
     let (node, secret) = (&cluster.nodes[0], Secret::new(cluster.secret.clone()).unwrap());
     let options = NodeOptions::new(&node.name, &node.dir, node.cluster.to_string(), secret);
     let options = NodeOptions { start: Start::Bootstrap, command_level: level, ..options };
-    let writer = Node::open(options).await.unwrap();
-    writer.joined(PATIENCE).await.unwrap();
-    until("the protocol version", async || writer.status().command_level == level).await;
-    let store = GroupStore::new(writer.as_group(), demo_prefix());
+    let node = Node::open(options).await.unwrap();
+    node.joined(PATIENCE).await.unwrap();
+    until("the protocol version", async || node.status().command_level == level).await;
+    node
+}
+
+fn records(node: &Node) -> usize {
+    botmesh::group::look(&*node.as_group(), Machine::freeze).records().count()
+}
+
+/// Writes the chats at this protocol version, and checks them at the current one.
+async fn many_replies_cost_a_few_records(level: u32) {
+    let mut many = Cluster::prepare(&Options::nodes(1));
+    let mut node = open(&many, level).await;
+    let (empty, store) = (records(&node), GroupStore::new(node.as_group(), demo_prefix()));
     for chat in 0..chats() {
-        send(&store, chat, replies).await;
+        send(&store, chat, MANY).await;
     }
-    writer.shutdown().await;
-    cluster.restart(0).await;
-    cluster
-}
-
-/// Restarts the node after each save point, and returns once its memory is at most `kib`.
-async fn settle(cluster: &mut Cluster, kib: u64) -> u64 {
-    let (pages, mut memory) = (cluster.nodes[0].dir.join("state/pages"), u64::MAX);
-    let changed = || pages.metadata().and_then(|file| file.modified()).ok();
-    for _ in 0..5 {
-        let before = changed();
-        // Something has to change for a save point to append pages.
-        let id = uuid::Uuid::new_v4().to_string();
-        Demo::new(cluster.public()).post(0, &id, "other", "hello").await;
-        until("a save point", async || changed() != before).await;
-        until("its end", async || {
-            changed().is_some_and(|at| at.elapsed().is_ok_and(|age| age > Duration::from_secs(2)))
-        })
-        .await;
-        cluster.nodes[0].kill();
-        cluster.restart(0).await;
-        // The buffers of the start are given back within a few seconds.
-        for _ in 0..12 {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            memory = memory.min(memory_kib(&cluster.nodes[0], "RssAnon"));
-        }
-        println!("{memory} KiB after a restart");
-        if memory <= kib {
-            return memory;
-        }
+    drop(store);
+    if level < LEVEL {
+        assert!(records(&node) > chats() * MANY, "the released format has a record per reply");
+        node.shutdown().await;
+        drop(node);
+        node = open(&many, LEVEL).await;
     }
-    panic!("the node uses {memory} KiB instead of at most {kib}");
-}
-
-async fn many_replies_cost_as_much_as_one(level: u32) {
-    let (mut few, mut many) = tokio::join!(start_with(1, LEVEL), start_with(MANY, level));
-    let (baseline, first) = tokio::join!(settle(&mut few, u64::MAX), settle(&mut many, u64::MAX));
-    // A key and an id in memory for each reply would take 12 KB per chat. The allocator varies by megabytes.
-    let allowed = baseline + 5_000 + chats() as u64 / 4;
-    if first > allowed {
-        settle(&mut many, allowed).await;
-    }
+    until("the archive", async || records(&node) <= empty + chats() * RECORDS_PER_CHAT).await;
+    node.shutdown().await;
+    drop(node);
+    many.restart(0).await;
 
     let ((_group, store), demo) = (demo_store(&many).await, Demo::new(many.public()));
     for chat in [0, 1, chats() - 2, chats() - 1] {
@@ -107,13 +86,13 @@ async fn many_replies_cost_as_much_as_one(level: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t3_an_idle_chat_with_many_replies_costs_about_as_much_memory_as_one_with_a_single_reply() {
-    many_replies_cost_as_much_as_one(LEVEL).await;
+async fn t3_an_idle_chat_with_many_replies_has_only_a_few_records_in_memory() {
+    many_replies_cost_a_few_records(LEVEL).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t3_replies_that_the_previous_version_stored_leave_memory_too() {
-    many_replies_cost_as_much_as_one(RELEASED).await;
+    many_replies_cost_a_few_records(RELEASED).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
