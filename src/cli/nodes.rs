@@ -10,10 +10,14 @@ use super::client::{Client, find, pretty};
 use super::failure::Failure;
 use super::node_args::CallArgs;
 use super::output::with_progress;
+use super::stored_files;
 use crate::config::Settings;
+use crate::types::NodeId;
 
 /// Between two questions.
 const AGAIN: Duration = Duration::from_millis(100);
+/// The minimum time that `drain` allows for a check of the stored files, even if `--wait` has expired.
+const FILE_CHECK_MIN: Duration = Duration::from_secs(3);
 
 /// `drain`.
 #[derive(Debug, Args)]
@@ -71,6 +75,16 @@ impl Waits {
     }
 }
 
+/// Has the members check their stored files now, and fails unless they can do without the node.
+///
+/// A drained node knows only their last reports, which can be a minute old.
+async fn confirm_files(client: &Client, id: Option<NodeId>) -> Result<(), Failure> {
+    let (status, json) = client.status().await?;
+    let files = stored_files::check(client, &status, &json).await?;
+    let Some((files, id)) = files.zip(id.or(status.node_id)) else { return Ok(()) };
+    files.allows_stop(&status, id).map_err(Failure::Refused)
+}
+
 /// `botmesh drain`.
 pub(crate) async fn drain(settings: &Settings, args: &DrainArgs) -> Result<String, Failure> {
     let (notice, wait) = (time("notice", &args.notice)?, time("wait", &args.wait)?);
@@ -98,7 +112,17 @@ pub(crate) async fn drain(settings: &Settings, args: &DrainArgs) -> Result<Strin
             answer => answer?,
         };
         let name = answer["name"].as_str().unwrap_or_default().to_owned();
-        let may_stop = answer["may_stop"] == true;
+        let listed = answer["waits_for"].as_array().into_iter().flatten();
+        let mut what = listed.filter_map(Value::as_str).collect::<Vec<_>>().join(", ");
+        let mut may_stop = false;
+        if answer["may_stop"] == true {
+            let deadline = until.max(Instant::now() + FILE_CHECK_MIN);
+            match tokio::time::timeout_at(deadline, confirm_files(&client, id)).await {
+                Ok(Ok(())) => may_stop = true,
+                Ok(Err(why)) => what = format!("the other nodes: {why}"),
+                Err(_) => what = "the other nodes to check their stored files".to_owned(),
+            }
+        }
         if may_stop || args.undo {
             return Ok(match args.call.json {
                 true => pretty(&answer),
@@ -106,8 +130,6 @@ pub(crate) async fn drain(settings: &Settings, args: &DrainArgs) -> Result<Strin
                 false => format!("{name} is drained and can be stopped"),
             });
         }
-        let listed = answer["waits_for"].as_array().into_iter().flatten();
-        let what = listed.filter_map(Value::as_str).collect::<Vec<_>>().join(", ");
         if Instant::now() >= until {
             return Err(Failure::NoAnswer(format!(
                 "{name} is still waiting for {what}; stopping it now cancels that work, and \

@@ -1,4 +1,4 @@
-//! Queries which nodes hold the stored files, for `can-stop`, `doctor` and `status`.
+//! Queries which nodes hold the stored files, for `can-stop`, `drain`, `doctor` and `status`.
 
 use std::time::Duration;
 

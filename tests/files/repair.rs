@@ -77,6 +77,24 @@ async fn s1_a_node_that_lacks_files_does_not_count_for_can_stop_leave_or_the_tol
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn s1_drain_waits_for_a_node_that_has_not_noticed_its_missing_files_yet() {
+    let cluster = Cluster::start(Options::nodes(3)).await;
+    store_files(&cluster, 0, 2..3).await;
+    until_all_hold(&cluster, 2).await;
+    until_tolerance(&cluster, 0, 1).await;
+    let drain = |wait: &'static str| ["drain", "n2", "--notice", "0s", "--wait", wait];
+    succeeds(&cluster, 0, &drain("60s")).await;
+
+    let blocker = block_files(&cluster, 2);
+    let (code, output) = run_at(&cluster, 0, &drain("5s")).await;
+    assert!(code == 5 && output.contains("stored files"), "{output}");
+
+    fs::remove_file(blocker).unwrap();
+    succeeds(&cluster, 0, &drain("60s")).await;
+    assert!(holds(&cluster, 2, 2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn s1_replace_waits_until_the_new_node_holds_the_files() {
     let mut cluster = Cluster::start(Options::nodes(3)).await;
     store_files(&cluster, 0, 2..3).await;
