@@ -151,7 +151,7 @@ async fn case_r19_an_unknown_committed_entry_halts_and_is_never_passed_over() {
         why.contains("requires protocol version 2") && why.contains("Install the newer version"),
         "{why}"
     );
-    let named: u64 = why.split(' ').nth(2).unwrap().parse().unwrap();
+    let named: u64 = why.split(' ').find_map(|word| word.parse().ok()).unwrap();
     until("the others to be past it", || nodes[0].status().applied > named).await;
     assert!(old.status().applied < named, "nothing after it was applied");
     assert_eq!(local(&old.node, "k").as_deref(), Some(&b"before"[..]));
