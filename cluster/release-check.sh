@@ -45,7 +45,7 @@ edition = "2024"
 
 [dependencies]
 axum = { version = "0.8", default-features = false, features = ["http1", "json", "tokio"] }
-botmesh = { path = "$repo", features = ["discord", "email", "meta", "telegram"] }
+botmesh = { path = "$repo", features = ["discord", "email", "meta", "telegram", "test-util"] }
 bytes = "1"
 futures-util = "0.3"
 jiff = { version = "0.2", features = ["serde"] }
