@@ -388,7 +388,7 @@ pub enum Fault {
     },
     /// A provider lists its replies in the store, but the store has no outbox.
     #[error(
-        "provider {id:?} lists its replies in the store, but the store has no outbox; use a \
+        "provider {id:?} needs an outbox for its reply list, but the store has no outbox; use a \
          store that supports Feature::Durability"
     )]
     NotListed {

@@ -144,8 +144,7 @@ pub const KEYS: &[Key] = &[
     key(
         "bootstrap_expect",
         "none",
-        "Create a cluster once this many of the `peers` are running, or join theirs if it \
-         exists. Range: 1 to 9.",
+        "Create a cluster once this many of the `peers` are running, or join their cluster. Range: 1 to 9.",
     ),
     key(
         "peers",
@@ -177,8 +176,8 @@ pub const KEYS: &[Key] = &[
         "heartbeat_interval",
         "50ms",
         "Time between Raft heartbeats. An election starts after 3 to 6 missed heartbeats, so \
-         use the same value on all nodes, and change it by less than a factor of three at a \
-         time. Range: 20ms to 5s.",
+         use the same value on all nodes. In one rolling restart, change it by less than a \
+         factor of three. Range: 20ms to 5s.",
     ),
     key(
         "demote_after",

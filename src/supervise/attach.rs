@@ -61,7 +61,7 @@ static LINK: OnceLock<Result<Option<Arc<Link>>, OrphanError>> = OnceLock::new();
 
 /// Connects to the supervisor, if there is one, and makes this process exit when the supervisor does.
 ///
-/// Call this at the start of `main`, on the main thread. Otherwise, opening a node calls it.
+/// Call this at the start of `main`, on the main thread. If you do not, Botmesh calls it when you open a node.
 /// Returns `None` if there is no supervisor, or if it supervises a different process; the second
 /// case is logged.
 ///

@@ -9,7 +9,7 @@ use crate::store::{CommitError, StoreError};
 
 /// What follows a failure while a message is handled.
 const AGAIN: &str =
-    "with durability, the message is retried, and dead-lettered after its last attempt";
+    "if durability is on, the message is retried, and dead-lettered if its last attempt fails";
 
 /// An error reported by [`Event::Error`](crate::bot::Event::Error). None of these errors stops the
 /// bot.

@@ -45,8 +45,8 @@ pub(crate) async fn refused(dir: &DataDir, why: String) -> NodeError {
     if let Ok(Err(error)) = done {
         tracing::error!(
             %error,
-            "failed to mark the data directory as a copy of one that is in use; do not start a \
-             node on it"
+            "this data directory is a copy of one that is in use, but could not be marked as a \
+             copy; do not start a node on it"
         );
     }
     NodeError::Open(OpenError::Copied { dir: dir.root().to_owned(), why })
