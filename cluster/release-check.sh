@@ -4,7 +4,7 @@
 #   cluster/release-check.sh [fresh] [package] [rustdoc] [upgrade]     # default: all
 #
 # fresh    A new crate without our lock file resolves the tested openraft and builds the README's bot.
-#          The examples of each release still compile against today's library.
+#          The examples of the last release still compile against today's library.
 # package  The crate can be packaged.
 # rustdoc  The API documentation builds without warnings, such as broken links.
 # upgrade  A cluster of each released binary is upgraded node by node under load.
@@ -31,7 +31,7 @@ openraft_versions() {
 }
 
 fresh() {
-  local crate="$work/fresh" release example
+  local crate="$work/fresh" release="${RELEASES[-1]}"
   rm -rf "$crate"
   mkdir -p "$crate/src" "$crate/examples"
   awk '/^```rust/ { inside = 1; next } /^```/ && inside { exit } inside' README.md >"$crate/src/main.rs"
@@ -57,14 +57,10 @@ tokio = { version = "1", features = ["full"] }
 [profile.dev]
 debug = false
 TOML
-  for release in "${RELEASES[@]}"; do
-    unpack "$release"
-    cp "$work/$release"/examples/*.png "$crate/examples/" 2>/dev/null || true
-    for example in "$work/$release"/examples/*.rs; do
-      # Building the WhatsApp Web client would double the time; tests/released covers its API.
-      [[ "$example" == */whatsapp_web.rs ]] || cp "$example" "$crate/examples/${release}_${example##*/}"
-    done
-  done
+  # tests/released covers the API of older releases, and that of the slow-building WhatsApp Web client.
+  unpack "$release"
+  cp "$work/$release"/examples/*.{rs,png} "$crate/examples/"
+  rm "$crate/examples/whatsapp_web.rs"
   (
     cd "$crate"
     export CARGO_TARGET_DIR="$work/target-fresh"
