@@ -62,6 +62,11 @@ macro_rules! steps {
 
 /// The transition that a step returns. Created by [`Convo::next`], [`Convo::goto`],
 /// [`Convo::switch`] and [`Convo::end`].
+///
+/// [`Convo::next`]: crate::Convo::next
+/// [`Convo::goto`]: crate::Convo::goto
+/// [`Convo::switch`]: crate::Convo::switch
+/// [`Convo::end`]: crate::Convo::end
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Next<K>(pub(crate) Transition<K>);
 
