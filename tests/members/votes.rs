@@ -60,10 +60,12 @@ async fn report_w1_a_member_that_lost_its_disk_is_replaced_by_who_came_back() {
     let old = cluster.node_id(lost).await;
     cluster.nodes[lost].kill();
     std::fs::remove_dir_all(&cluster.nodes[lost].dir).unwrap();
-    // A member counts as reachable for a moment after its last response.
+    // If a probe has no result, a member still counts as reachable for a while after its last response.
+    let killed = Instant::now();
     seen(&cluster, other, "the old one to be unreachable", |status| {
         let nodes = status["nodes"].as_array().unwrap();
-        nodes.iter().any(|node| node["id"] == old && node["reachable"] == false)
+        killed.elapsed() > 2 * SECOND
+            && nodes.iter().any(|node| node["id"] == old && node["reachable"] == false)
     })
     .await;
     let first = cluster.nodes[leader].cluster.to_string();
