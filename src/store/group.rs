@@ -303,7 +303,11 @@ impl Store for GroupStore {
     }
 
     fn supports(&self, feature: Feature) -> bool {
-        feature != Feature::Entering || self.group.command_level() >= LEVEL_ENTERING
+        match feature {
+            Feature::Entering => self.group.command_level() >= LEVEL_ENTERING,
+            Feature::Version9 => self.group.command_level() >= 9,
+            _ => true,
+        }
     }
 
     async fn read(&self, key: &RowKey, how: Consistency<'_>) -> Result<Option<Row>, StoreError> {

@@ -273,6 +273,9 @@ pub enum Feature {
     /// Journaled messages that start a flow. Every replica must support them, because version 0.1.0
     /// would treat one as a user's message.
     Entering,
+    /// Stored data that was introduced with protocol version 9. A cluster supports it once every
+    /// node runs that version or a later one. Until then, a bot writes only what older replicas read.
+    Version9,
 }
 
 /// A lock acquired with [`Store::acquire_lock_fenced`].
