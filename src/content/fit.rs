@@ -1,14 +1,14 @@
 //! What a platform takes of a content, at the call that says it (guarantees O2, O3).
 
-use super::error::ContentError;
-use super::media::Media;
-use super::platform::{Bound, Kind, Platform, Support, Unit};
-use super::run::Run;
-use super::said::{Button, Change, Content, ID_BYTES_MAX, List, Location, Row, Section};
-use super::split::split;
+mod check;
+mod choices;
 
-/// What opens a list that was made of buttons: no word, which would be in one language.
-const OPENER: &str = "☰";
+use self::check::check;
+use super::error::ContentError;
+use super::platform::{Bound, Kind, Platform, Support};
+use super::run::Run;
+use super::said::{Change, Content, Location};
+use super::split::split;
 
 /// Converts content into a sequence of messages that `platform` supports.
 ///
@@ -64,82 +64,6 @@ impl Content {
 fn is_native(content: &Content, platform: &Platform) -> bool {
     let named = |name: &str| name.eq_ignore_ascii_case(&platform.name);
     content.native.as_ref().is_some_and(|native| named(&native.platform))
-}
-
-/// What is wrong with a content wherever it is said.
-fn check(content: &Content, platform: &Platform) -> Result<(), ContentError> {
-    let name = || platform.name.clone();
-    let choices = content.choices();
-    let mut ids: Vec<&str> = choices.iter().map(|choice| choice.0).collect();
-    let kind = if content.buttons.is_empty() { Kind::List } else { Kind::Buttons };
-    if choices.iter().any(|(_, title)| title.trim().is_empty()) {
-        return Err(ContentError::Untitled { kind });
-    }
-    if let Some(id) = ids.iter().find(|id| id.len() > ID_BYTES_MAX) {
-        let (what, given) = ("a choice's id", id.len());
-        let (max, unit) = (ID_BYTES_MAX, Unit::Bytes);
-        return Err(ContentError::TooLong { platform: name(), what, given, max, unit });
-    }
-    ids.sort_unstable();
-    if let Some(twice) = ids.windows(2).find(|pair| pair[0] == pair[1]) {
-        return Err(ContentError::SameId { id: twice[0].to_owned() });
-    }
-    if choices.len() > platform.choices && !content.numbers_many {
-        let (given, max) = (choices.len(), platform.choices);
-        return Err(ContentError::TooMany { platform: name(), kind, given, max });
-    }
-    let links = content.buttons.iter().filter_map(|button| Some((button, button.url.as_ref()?)));
-    for (button, url) in links {
-        if button.title.trim().is_empty() {
-            return Err(ContentError::Untitled { kind: Kind::Links });
-        }
-        check_url(url, platform)?;
-    }
-    if let Some(media) = &content.media {
-        media.url.as_ref().map_or(Ok(()), |url| check_url(url, platform))?;
-        check_file(media, platform)?;
-    }
-    match &content.location {
-        Some(Location { latitude, longitude, .. })
-            if !((-90.0..=90.0).contains(latitude) && (-180.0..=180.0).contains(longitude)) =>
-        {
-            let (latitude, longitude) = (latitude.to_string(), longitude.to_string());
-            Err(ContentError::Nowhere { latitude, longitude })
-        }
-        _ => Ok(()),
-    }
-}
-
-/// A file of the author's own: whether the platform takes it, and so much of it.
-fn check_file(media: &Media, platform: &Platform) -> Result<(), ContentError> {
-    let (name, kind) = (|| platform.name.clone(), Kind::of(media.kind));
-    let Some(file) = &media.file else { return Ok(()) };
-    match platform.file_max(kind) {
-        _ if file.bytes == 0 => Err(ContentError::EmptyFile { platform: name(), kind }),
-        Some(max) if file.bytes > max => {
-            let bytes = file.bytes;
-            Err(ContentError::LargeFile { platform: name(), kind, bytes, max })
-        }
-        _ => Ok(()),
-    }
-}
-
-fn check_url(url: &str, platform: &Platform) -> Result<(), ContentError> {
-    let scheme = url.split_once("://").map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest));
-    let why = match &scheme {
-        None => "the scheme is missing",
-        Some((scheme, _)) if scheme != "https" && scheme != "http" => {
-            "the scheme is not http or https"
-        }
-        Some((_, rest)) if rest.split(['/', '?', '#']).next().unwrap_or("").is_empty() => {
-            "the host is missing"
-        }
-        _ if url.contains(|c: char| c.is_whitespace() || c.is_control()) => {
-            "it contains whitespace or control characters"
-        }
-        _ => return Ok(()),
-    };
-    Err(ContentError::Url { platform: platform.name.clone(), url: url.to_owned(), why })
 }
 
 struct Fitting<'a> {
@@ -221,86 +145,6 @@ impl Fitting<'_> {
             let said: Vec<String> = both.into_iter().filter(|part| !part.is_empty()).collect();
             self.below.push(Run::plain(said.join(": ")));
         }
-    }
-
-    fn links_as_text(&mut self) {
-        let links = self.content.buttons.iter().filter(|button| button.url.is_some()).count();
-        let alone = links == self.content.buttons.len() && self.content.list.is_none();
-        let count = self.content.buttons.len();
-        let together =
-            alone || (self.platform.buttons_with_links && count <= self.platform.buttons.0);
-        let titled = self.platform.buttons.1;
-        let fits = |button: &Button| titled.is_none_or(|title| title.holds(&button.title));
-        if links <= self.platform.links && together && self.content.buttons.iter().all(fits) {
-            return;
-        }
-        for Button { title, url, .. } in &self.content.buttons {
-            if let Some(url) = url {
-                self.below.push(Run::plain(format!("{title}: {url}")));
-            }
-        }
-        self.content.buttons.retain(|button| button.url.is_none());
-    }
-
-    /// Choices as buttons, as a list, or by number: the first that the platform has for them.
-    fn choices(&mut self) {
-        let choices = self.content.choices();
-        if choices.is_empty() {
-            return;
-        }
-        let count = choices.len();
-        let fit = |(max, title): (usize, Option<Bound>)| {
-            let holds = |bound: Bound| choices.iter().all(|choice| bound.holds(choice.1));
-            count <= max && title.is_none_or(holds)
-        };
-        let (as_buttons, as_rows) = (fit(self.platform.buttons), fit(self.platform.rows));
-        let list = self.content.list.is_some();
-        if as_rows && (list || !as_buttons) {
-            let (links, buttons) =
-                self.content.buttons.drain(..).partition(|button| button.url.is_some());
-            self.content.buttons = links;
-            self.list_of(buttons);
-        } else if as_buttons {
-            let rows = self.content.list.take().into_iter().flat_map(|list| list.sections);
-            let rows = rows.flat_map(|section| section.rows);
-            self.content.buttons.extend(rows.map(|row| Button::new(row.id, row.title)));
-        } else {
-            self.numbered();
-        }
-    }
-
-    fn list_of(&mut self, buttons: Vec<Button>) {
-        let opener = OPENER.to_owned();
-        let list = self.content.list.get_or_insert(List { opener, sections: Vec::new() });
-        if !buttons.is_empty() {
-            let rows = buttons.into_iter().map(|button| Row::new(button.id, button.title));
-            // Where there are several, each has to have one.
-            let title = if list.sections.is_empty() { "" } else { OPENER };
-            list.sections.insert(0, Section { title: title.to_owned(), rows: rows.collect() });
-        }
-    }
-
-    /// Numbered as [`Content::choices`] has them.
-    fn numbered(&mut self) {
-        let mut lines = Vec::new();
-        let (links, buttons): (Vec<_>, Vec<_>) =
-            self.content.buttons.drain(..).partition(|button| button.url.is_some());
-        self.content.buttons = links;
-        for (n, button) in (1..).zip(&buttons) {
-            lines.push(format!("{n}. {}", button.title));
-        }
-        let mut number = buttons.len();
-        for section in self.content.list.take().into_iter().flat_map(|list| list.sections) {
-            if !section.title.is_empty() {
-                lines.push(format!("{}:", section.title));
-            }
-            for row in section.rows {
-                number += 1;
-                let more = row.description.map(|text| format!(" – {text}")).unwrap_or_default();
-                lines.push(format!("{number}. {}{more}", row.title));
-            }
-        }
-        self.below.push(Run::plain(lines.join("\n")));
     }
 
     /// The text with what stands below it.
@@ -403,7 +247,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::content::MediaKind;
+    use crate::content::{Button, MediaKind, Row, Section, Unit};
 
     fn chars(max: usize) -> Bound {
         Bound::new(max, Unit::Characters)
