@@ -10,7 +10,7 @@ use std::sync::Arc;
 use regex::Regex;
 
 use super::handler::AnyHandler;
-use crate::content::{Kind, Received, word};
+use crate::content::{Kind, Received, Word, word};
 use crate::types::Message;
 
 /// A pattern that selects the messages for a handler.
@@ -167,7 +167,7 @@ impl Route {
     }
 
     /// The words it takes, to be compared with a message's.
-    fn simple_words(&self) -> Vec<String> {
+    fn simple_words(&self) -> Vec<Word> {
         match self.plain() {
             Self::Text(text) => word(text).into_iter().collect(),
             Self::Words(words) => words.iter().filter_map(|text| word(text)).collect(),
@@ -245,7 +245,7 @@ pub(crate) struct Routed {
     pub(crate) route: Route,
     pub(crate) handler: Box<dyn AnyHandler>,
     regex: Option<Regex>,
-    words: Vec<String>,
+    words: Vec<Word>,
 }
 
 /// A bot's routes.
@@ -297,8 +297,9 @@ impl Routes {
         all().find(|one| one.route.is_exact(&message.text)).or_else(|| {
             // Once for all routes.
             let said = word(&message.text);
+            let said = said.and_then(|said| said.closest(all().flat_map(|one| &one.words)));
             all().find(|one| {
-                one.words.iter().any(|word| said.as_ref() == Some(word))
+                one.words.iter().any(|word| said == Some(word))
                     || one.route.takes(message, one.regex.as_ref(), is_first)
             })
         })

@@ -17,6 +17,7 @@
 //! file into a link. If there is no fallback, the call returns a [`ContentError`] that names the
 //! platform, content kind and limit.
 
+pub(crate) mod characters;
 mod error;
 mod fit;
 mod markup;
@@ -41,5 +42,5 @@ pub use run::Run;
 pub use said::{
     Button, Change, Contact, Content, ID_BYTES_MAX, List, Location, Native, Row, Section, Template,
 };
-pub(crate) use words::word;
+pub(crate) use words::{Word, folded, matching_titles, word};
 pub use words::{is_same_word, simplified};
