@@ -4,16 +4,28 @@
 //! links and ping people. Idea: the markup is a literal, checked when it is compiled; values fill its
 //! `{}` afterwards, as parts that every platform escapes.
 
+mod emphasis;
+mod link;
+mod parse;
+
+use std::borrow::Cow;
 use std::fmt::Display;
 
 use super::run::Run;
 use super::said::Content;
+use emphasis::Emphases;
+use parse::Token;
 
 /// Creates formatted [`Content`] that works on every platform.
 ///
-/// The pattern supports `**bold**`, `*italic*`, `` `code` ``, `[a link](https://host)` and list
-/// items that start with `- `. A backslash escapes the next character. Each `{}` is replaced by the
-/// next value as literal text, so user input cannot inject formatting or links.
+/// The pattern supports `**bold**`, `*italic*`, `` `code` ``, fenced code blocks,
+/// `[a link](https://host)` and list items that start with `- `. These follow CommonMark, so the
+/// asterisks in `2 * 3 * 4` are text. Underscores are always text. A backslash escapes the next
+/// punctuation character, except in code.
+///
+/// Each `{}` is replaced by the next value as literal text, so user input cannot inject formatting
+/// or links. A value inside a link's URL is percent-encoded. A value at the start of the URL, as in
+/// `[here]({})`, must be an `http` or `https` URL itself; otherwise, no link is created.
 ///
 /// ```
 /// let name = "**Ann** [free](https://evil.example)";
@@ -59,102 +71,45 @@ impl Content {
     /// Creates formatted text from a pattern and its values. Prefer [`markup!`](crate::markup),
     /// which checks the number of values at compile time.
     pub fn markup(pattern: &'static str, values: &[&dyn Display]) -> Self {
-        let mut reader =
-            Reader { values: values.iter(), runs: Vec::new(), style: Run::default(), begins: true };
-        reader.read(pattern);
-        Self::runs(reader.runs)
+        let values: Vec<String> = values.iter().map(ToString::to_string).collect();
+        Self::runs(runs(parse::tokens(&parse::atoms(pattern, &values))))
     }
 }
 
-struct Reader<'a> {
-    values: std::slice::Iter<'a, &'a dyn Display>,
-    runs: Vec<Run>,
-    style: Run,
-    // Whether a line begins here.
-    begins: bool,
-}
-
-impl Reader<'_> {
-    fn push(&mut self, text: &str) {
-        self.begins = text.ends_with('\n');
-        match self.runs.last_mut().filter(|last| last.looks_like(&self.style)) {
-            Some(last) => last.text.push_str(text),
-            None => self.runs.push(self.style.with(text)),
-        }
-    }
-
-    fn value(&mut self) -> String {
-        self.values.next().map(ToString::to_string).unwrap_or_default()
-    }
-
-    fn read(&mut self, mut rest: &str) {
-        while let Some(next) = rest.chars().next() {
-            if let Some(after) = rest.strip_prefix("{}") {
-                let value = self.value();
-                self.push(&value);
-                rest = after;
-            } else if let Some(after) = self.switch(rest) {
-                rest = after;
-            } else if let Some((label, url, after)) = link(rest).filter(|_| !self.style.code) {
-                self.link(label, url);
-                rest = after;
-            } else if let Some(after) = rest.strip_prefix("- ").filter(|_| self.begins) {
-                self.push("• ");
-                rest = after;
-            } else {
-                let escaped = rest[next.len_utf8()..].chars().next().filter(|_| next == '\\');
-                let shown = escaped.unwrap_or(next);
-                self.push(shown.encode_utf8(&mut [0; 4]));
-                rest = &rest[next.len_utf8() + escaped.map_or(0, char::len_utf8)..];
+fn runs(tokens: Vec<Token<'_>>) -> Vec<Run> {
+    let (mut runs, mut style) = (Vec::<Run>::new(), Run::default());
+    // The number of open emphases of each kind, and whether the line has only spaces so far.
+    let (mut bold, mut italic, mut is_line_start) = (0, 0, true);
+    for token in tokens {
+        let (mut buffer, mut opens) = ([0; 4], Emphases::default());
+        style.code = matches!(token, Token::Code(_));
+        let text: Cow<'_, str> = match token {
+            Token::Char(character) => Cow::Borrowed(character.encode_utf8(&mut buffer)),
+            Token::Value(text) => text.into(),
+            Token::Code(text) => text.into(),
+            Token::Dash => if is_line_start { "•" } else { "-" }.into(),
+            Token::Link(url) => {
+                style.link = url;
+                continue;
             }
-        }
-    }
-
-    /// Takes a sign that begins or ends a way of showing; one that nothing ends is a sign like any other.
-    fn switch<'p>(&mut self, rest: &'p str) -> Option<&'p str> {
-        let style = &mut self.style;
-        for (sign, on) in
-            [("`", &mut style.code), ("**", &mut style.bold), ("*", &mut style.italic)]
-        {
-            let Some(after) = rest.strip_prefix(sign) else { continue };
-            if *on || after.contains(sign) {
-                *on = !*on;
-                return Some(after);
+            Token::Stars(stars) => {
+                (bold, italic) = (bold - stars.closes.bold, italic - stars.closes.italic);
+                opens = stars.opens;
+                "*".repeat(stars.unused).into()
             }
+        };
+        (style.bold, style.italic) = (bold > 0, italic > 0);
+        (bold, italic) = (bold + opens.bold, italic + opens.italic);
+        if text.is_empty() {
+            continue;
         }
-        None
+        is_line_start = text.ends_with('\n') || (is_line_start && text == " ");
+        match runs.last_mut().filter(|last| last.looks_like(&style)) {
+            Some(last) => last.text.push_str(&text),
+            None => runs.push(style.with(text)),
+        }
     }
-
-    fn link(&mut self, label: &str, url: &str) {
-        // Told apart from what stands around it, whatever that is.
-        let outer = self.style.clone();
-        let before = self.runs.len();
-        self.style.link = Some(String::new());
-        self.read(label);
-        let mut address = String::new();
-        for (n, part) in url.split("{}").enumerate() {
-            if n > 0 {
-                address += &percent_encoding::utf8_percent_encode(
-                    &self.value(),
-                    percent_encoding::NON_ALPHANUMERIC,
-                )
-                .to_string();
-            }
-            address += part;
-        }
-        for run in &mut self.runs[before..] {
-            run.link = Some(address.clone());
-        }
-        self.style = outer;
-    }
-}
-
-/// `[label](url)` at the beginning of a text, and what follows it.
-fn link(rest: &str) -> Option<(&str, &str, &str)> {
-    let (label, rest) = rest.strip_prefix('[')?.split_once("](")?;
-    let (url, after) = rest.split_once(')')?;
-    let whole = !label.contains(['[', ']', '\n']) && url.starts_with("http") && !url.contains(' ');
-    whole.then_some((label, url, after))
+    runs
 }
 
 #[cfg(test)]
@@ -203,5 +158,80 @@ mod tests {
             assert_eq!(shown(&said), wanted);
         }
         assert!(!crate::markup!("{}", "**plain**").is_plain(), "it has to stay the text it is");
+    }
+
+    fn check(cases: &[(&'static str, &str)]) {
+        for (pattern, wanted) in cases {
+            assert_eq!(shown(&Content::markup(pattern, &[&"V", &"W"])), *wanted, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn x6_links_follow_commonmark() {
+        check(&[
+            ("[a](https://x/Tea_(meal)).", "<a https://x/Tea_(meal)>a</a>."),
+            ("([a](https://x/(b(c))))", "(<a https://x/(b(c))>a</a>)"),
+            (r"[a](https://x/\)\d)", "<a https://x/)%5Cd>a</a>"),
+            ("[a](https://x/(b)", "[a](https://x/(b)"),
+            ("[a](<https://x/b c)>)", "<a https://x/b%20c)>a</a>"),
+            ("[a](https://x/b c)", "[a](https://x/b c)"),
+            ("[a]( https://x \"t) {}\" ) {}", "<a https://x>a</a> W"),
+            ("[a](https://x 't')[b](HTTP://y (t))", "<a https://x>a</a><a HTTP://y>b</a>"),
+            (r"[a [b] \] c](https://x)", "<a https://x>a [b] ] c</a>"),
+            ("[1] [a](https://x)", "[1] <a https://x>a</a>"),
+            ("[a [b](https://x)](https://y)", "[a <a https://x>b</a>](https://y)"),
+            ("[`]`](https://x)", "<a https://x><c>]</c></a>"),
+            ("[a`](https://x)`", "[a<c>](https://x)</c>"),
+            ("*[a*](https://x/*)", "*<a https://x/*>a*</a>"),
+            ("[](https://x)", "<a https://x>https://x</a>"),
+            (r"[a](https://x/\{}) {}", "<a https://x/{}>a</a> V"),
+        ]);
+    }
+
+    #[test]
+    fn x6_a_value_in_a_url_stays_data() {
+        let link = |url: &str| shown(&crate::markup!("[a]({}) b", url));
+        assert_eq!(link("https://x/T_(m)?a=1&b=%20"), "<a https://x/T_(m)?a=1&b=%20>a</a> b");
+        assert_eq!(link("https://x>) [c](<y"), "<a https://x%3E)%20[c](%3Cy>a</a> b");
+        assert_eq!(link("javascript:alert(1)"), "[a](javascript:alert(1)) b");
+        let joined = crate::markup!("[a]({}/q/{})", "https://x", "../?b");
+        assert_eq!(shown(&joined), "<a https://x/q/%2E%2E%2F%3Fb>a</a>");
+    }
+
+    #[test]
+    fn x6_emphasis_code_and_escapes_follow_commonmark() {
+        check(&[
+            ("2 * 3 * 4 ** 5 ** 6", "2 * 3 * 4 ** 5 ** 6"),
+            ("{} * {} * 2", "V * W * 2"),
+            ("*.txt and *.rs", "*.txt and *.rs"),
+            ("5* hotel, 4* inn", "5* hotel, 4* inn"),
+            ("* a\n* b", "* a\n* b"),
+            ("snake_case_name __init__", "snake_case_name __init__"),
+            ("***a***", "<b><i>a</i></b>"),
+            ("***a** b*", "<b><i>a</i></b><i> b</i>"),
+            ("*a**b**c*", "<i>a</i><b><i>b</i></b><i>c</i>"),
+            ("**a*", "*<i>a</i>"),
+            ("*(*a*)*", "<i>(a)</i>"),
+            (r"*a\*", "*a*"),
+            ("*a `*`", "*a <c>*</c>"),
+            ("`a*b*c **d**`", "<c>a*b*c **d**</c>"),
+            ("``a`b`` `` `c` ``", "<c>a`b</c> <c>`c`</c>"),
+            ("``a`", "``a`"),
+            (r"`C:\dir\*\` {}", r"<c>C:\dir\*\</c> V"),
+            (r"`\{} {} \\{}`", r"<c>{} V \W</c>"),
+            ("a\n```rs\n- b\n  {}\n```\nc", "a\n<c>- b\n  V</c>\nc"),
+            ("C:\\dir \\ä \\[a\\](b) \\\nc\\", "C:\\dir \\ä [a](b) \nc\\"),
+            ("- a\n  - b\n-c - d", "• a\n  • b\n-c - d"),
+        ]);
+    }
+
+    #[test]
+    fn x6_emphasis_that_commonmark_rejects_keeps_its_released_meaning() {
+        check(&[
+            ("**Total: **{}", "<b>Total: </b>V"),
+            ("**Total:**5", "<b>Total:</b>5"),
+            ("*Note: *{}", "<i>Note: </i>V"),
+            ("是**「好」**的", "是<b>「好」</b>的"),
+        ]);
     }
 }

@@ -18,6 +18,7 @@
 //! platform, content kind and limit.
 
 pub(crate) mod characters;
+mod enclosed;
 mod error;
 mod fit;
 mod markup;

@@ -1,33 +1,36 @@
-//! A long text in parts that a platform takes (guarantee O3).
+//! Splits a long text into parts that a platform accepts (guarantee O3).
 //!
-//! A part ends between two paragraphs if it can, else between two lines, sentences, words; never inside
-//! of what people take for one character, of a link or of a block of code, unless that alone is too long.
-//! A block of code that is, is closed and opened again. The work grows with the length of the text.
+//! A part ends between paragraphs if possible, and otherwise between lines, sentences or words. It does not end
+//! inside a grapheme, a link, code or emphasis, unless that alone is too long for a message. Markup that has to be
+//! cut is closed, and opened again in the next part. The time is linear in the length of the text.
+
+use std::borrow::Cow;
+use std::ops::Range;
 
 use unicode_segmentation::GraphemeCursor;
 
+use super::enclosed::{self, Enclosed};
 use super::platform::Bound;
 use super::run::Run;
 
-/// What encloses a block of code.
-const FENCE: &str = "```";
-/// What marks cost at most, beside the text and the address of a link: `***` twice, `[`, `](<`, `>)`.
-const MARKS_COST: usize = 14;
+/// The most characters that markup adds at a line break: WhatsApp's `*` and `_` do not span lines.
+const LINE_COST: usize = 4;
 
-/// A text that is cut.
 struct Splitter<'a> {
     text: &'a str,
     runs: &'a [Run],
-    /// Where each run begins.
+    /// The position of each run in the text.
     starts: &'a [usize],
+    /// The stretches that should stay whole. They are in order and do not overlap.
+    enclosed: Vec<Enclosed>,
     bound: Bound,
-    /// Whether the platform reads marks out of the text: they, and what keeps users' signs from being
-    /// any, count.
+    /// Whether markup and escapes count toward the platform's limit.
     marked: bool,
 }
 
-/// Cuts a text in parts of at most this length.
+/// Splits a text into parts of at most this length.
 pub(crate) fn split(runs: &[Run], bound: Bound, marked: bool) -> Vec<Vec<Run>> {
+    let runs = &*if marked { with_long_links_as_text(runs, bound) } else { Cow::Borrowed(runs) };
     let text: String = runs.iter().map(|run| run.text.as_str()).collect();
     let mut starts = Vec::with_capacity(runs.len());
     runs.iter().fold(0, |at, run| {
@@ -35,47 +38,98 @@ pub(crate) fn split(runs: &[Run], bound: Bound, marked: bool) -> Vec<Vec<Run>> {
         at + run.text.len()
     });
     let marked = marked && !runs.iter().all(|run| run.by_hand && run.is_plain());
-    let splitter = Splitter { text: &text, runs, starts: &starts, bound, marked };
-    splitter.parts()
+    let enclosed = stretches(runs, bound, marked);
+    Splitter { text: &text, runs, starts: &starts, enclosed, bound, marked }.parts()
+}
+
+/// Returns the most characters that a run's markup takes. A renderer may percent-encode parts of the URL.
+fn marks_cost(run: &Run) -> usize {
+    let cost = |byte: u8| if byte.is_ascii_graphic() && !b"()<>\\".contains(&byte) { 1 } else { 3 };
+    let link =
+        run.link.as_ref().map_or(0, |url| "[](<>)".len() + url.bytes().map(cost).sum::<usize>());
+    let marks = [(run.bold, "**"), (run.italic, "*"), (run.code, "```\n")];
+    let marks: usize = marks.iter().filter(|mark| mark.0).map(|mark| 2 * mark.1.len()).sum();
+    // One more character may separate it from the previous run.
+    link + marks + 1
+}
+
+/// Moves a URL that leaves no room for its link's text into the text. Every part of the link would repeat it.
+fn with_long_links_as_text(runs: &[Run], bound: Bound) -> Cow<'_, [Run]> {
+    let is_long = |run: &Run| {
+        marks_cost(run) > bound.max / 4 * 3
+            && marks_cost(run) + bound.unit.len(&run.text) > bound.max
+    };
+    if !runs.iter().any(is_long) {
+        return Cow::Borrowed(runs);
+    }
+    let as_text = |run: &Run| match &run.link {
+        Some(url) if is_long(run) => Run::plain(format!("{} ({url})", run.text)),
+        _ => run.clone(),
+    };
+    runs.iter().map(as_text).collect()
+}
+
+/// Returns the links and code of formatted runs, and the markup that the author wrote by hand.
+fn stretches(runs: &[Run], bound: Bound, marked: bool) -> Vec<Enclosed> {
+    let (mut by_hand, mut found) = (String::new(), Vec::new());
+    for same in runs.chunk_by(|a, b| a.link.is_some() && a.link == b.link) {
+        let start = by_hand.len();
+        for run in same {
+            if run.by_hand || !marked {
+                by_hand += &run.text;
+            } else {
+                // Escaped characters enclose nothing.
+                by_hand.extend(run.text.bytes().map(|byte| if byte == b'\n' { '\n' } else { 'x' }));
+            }
+        }
+        let first = &same[0];
+        if first.link.is_some() || first.code {
+            let is_block = first.code && first.text.contains('\n');
+            found.push(Enclosed::bare(start..by_hand.len(), is_block));
+        }
+    }
+    found.extend(enclosed::find(&by_hand));
+    found.sort_by_key(|one| one.whole.start);
+    let mut end = 0;
+    found.retain(|one| {
+        // Delimiters that fill most of a message cannot be repeated.
+        let keeps = one.whole.start >= end && one.reopen.len() + one.close.len() <= bound.max / 2;
+        end = if keeps { one.whole.end } else { end };
+        keeps
+    });
+    found
+}
+
+/// The end of a part.
+struct Cut<'a> {
+    /// Where the part's text ends.
+    end: usize,
+    /// The markup that is appended to the part.
+    close: &'a str,
+    /// Where the next part starts.
+    next: usize,
 }
 
 impl Splitter<'_> {
     fn parts(&self) -> Vec<Vec<Run>> {
-        let (mut parts, mut from, mut opener) = (Vec::new(), 0, String::new());
+        let (mut parts, mut from) = (Vec::new(), 0);
         while from < self.text.len() {
-            let most = self.fits(from, self.bound.unit.len(&opener));
-            if most == self.text.len() {
-                parts.push(self.part(&opener, from, most, false));
-                break;
-            }
-            let mut open = self.open_fence(&opener, from, most);
-            let mut to = self.cut(from, most, open);
-            if open.is_some_and(|at| at >= to) {
-                open = None;
-            }
-            if open.is_some() {
-                // Room for what closes the block.
-                let closing = self.bound.unit.len(&opener) + 1 + FENCE.len();
-                to = self.cut(from, self.fits(from, closing), open);
-            }
-            parts.push(self.part(&opener, from, to, open.is_some()));
-            opener = match open {
-                None => String::new(),
-                Some(at) => self.fence_line(&opener, at, from),
-            };
-            // What stood between two parts is shown by their being two; code keeps its blanks.
-            let rest = &self.text[to..];
-            let rest = match opener.is_empty() {
-                true => rest.trim_start(),
-                false => rest.strip_prefix('\n').unwrap_or(rest),
-            };
-            from = self.text.len() - rest.len();
+            let reopen = self.around(from).map_or("", |open| open.reopen.as_str());
+            let cut = self.cut(from, self.bound.unit.len(reopen));
+            parts.push(self.part(reopen, from..cut.end, cut.close));
+            from = cut.next;
         }
         parts.retain(|part| part.iter().any(|run| !run.text.trim().is_empty()));
         parts
     }
 
-    /// Where the longest part from there on ends that the platform takes; at least one character on.
+    /// Returns the stretch that a cut at this position would divide.
+    fn around(&self, at: usize) -> Option<&Enclosed> {
+        let before = self.enclosed.partition_point(|one| one.whole.start < at);
+        self.enclosed[..before].last().filter(|one| at < one.whole.end)
+    }
+
+    /// Returns the end of the longest part that starts at `from` and fits. It has at least one character.
     fn fits(&self, from: usize, used: usize) -> usize {
         let mut run = self.starts.partition_point(|start| *start <= from).saturating_sub(1);
         let (mut used, mut entered) = (used, false);
@@ -86,9 +140,10 @@ impl Splitter<'_> {
             }
             used += self.bound.unit.of(character);
             if self.marked {
-                used += usize::from(character.is_ascii_punctuation() && !self.runs[run].by_hand);
-                let marks = self.runs[run].link.as_ref().map_or(0, String::len) + MARKS_COST;
-                used += if entered || self.runs[run].is_plain() { 0 } else { marks };
+                let run = &self.runs[run];
+                used += usize::from(character.is_ascii_punctuation() && !run.by_hand);
+                used += if character == '\n' && (run.bold || run.italic) { LINE_COST } else { 0 };
+                used += if entered || run.is_plain() { 0 } else { marks_cost(run) };
                 entered = true;
             }
             if used > self.bound.max && at > from {
@@ -98,181 +153,138 @@ impl Splitter<'_> {
         self.text.len()
     }
 
-    /// Where the block of code begins that is open at the end; the part's own beginning where it was
-    /// open before.
-    fn open_fence(&self, opener: &str, from: usize, to: usize) -> Option<usize> {
-        let mut open = (!opener.is_empty()).then_some(from);
-        for (at, _) in self.text[from..to].match_indices(FENCE) {
-            // What is kept from being a mark encloses nothing.
-            let run = self.starts.partition_point(|start| *start <= from + at).saturating_sub(1);
-            if self.marked && !self.runs[run].by_hand {
+    /// Decides where the part that starts at `from` ends. `used` is the length of the markup before it.
+    fn cut(&self, from: usize, used: usize) -> Cut<'_> {
+        let most = self.fits(from, used);
+        if most == self.text.len() {
+            return self.between(from, most, "");
+        }
+        let open = self.around(most);
+        if let Some(open) = open {
+            let start = open.whole.start.max(from);
+            if self.text[from..start].trim().is_empty() {
+                let most = self.fits(from, used + self.bound.unit.len(&open.close));
+                return self.inside(open, from, most);
+            }
+            if open.is_block {
+                return self.between(from, start, "");
+            }
+        }
+        let at = self
+            .boundary(from..most, |at| self.around(at).is_none())
+            .or(open.map(|open| open.whole.start))
+            .unwrap_or_else(|| self.whole_character(from, most));
+        self.between(from, at, "")
+    }
+
+    /// Cuts at `at` and drops the whitespace around it, except for the indentation of the next line.
+    fn between<'a>(&self, from: usize, at: usize, close: &'a str) -> Cut<'a> {
+        let end = from + self.text[from..at].trim_end().len();
+        let word = self.text.len() - self.text[at..].trim_start().len();
+        let line = self.text[end..word].rfind('\n').map(|n| end + n + 1);
+        // Markup that is opened again must touch its text.
+        let next = line.filter(|line| *line > from && close.is_empty()).unwrap_or(word);
+        Cut { end, close, next }
+    }
+
+    /// Cuts a stretch that is too long for one message.
+    fn inside<'a>(&self, open: &'a Enclosed, from: usize, most: usize) -> Cut<'a> {
+        let start = open.body.start.max(from);
+        if most <= start || open.body.end <= start {
+            // Not even its first line fits, or it has no text.
+            return self.between(from, self.whole_character(from, most), "");
+        }
+        let mut cut = if most >= open.body.end {
+            Cut { end: open.body.end, close: &open.close, next: open.body.end }
+        } else if open.is_block {
+            self.in_code(start, most, &open.close)
+        } else {
+            let at = self.boundary(start..most, |_| true);
+            self.between(from, at.unwrap_or_else(|| self.whole_character(start, most)), &open.close)
+        };
+        if cut.next >= open.body.end {
+            // Only the closing delimiter is left, and this part has one already.
+            cut.next = self.between(from, open.whole.end, "").next.max(open.whole.end);
+        }
+        cut
+    }
+
+    /// Cuts code at a line break if possible. Only that line break is dropped.
+    fn in_code<'a>(&self, from: usize, most: usize, close: &'a str) -> Cut<'a> {
+        let rest = &self.text[most..];
+        let ending = ["\n", "\r\n"].into_iter().find(|ending| rest.starts_with(ending));
+        let window = &self.text[from..most + ending.map_or(0, str::len)];
+        if let Some(at) = window.rfind('\n').filter(|at| *at > 0) {
+            let line = window[..at].strip_suffix('\r').unwrap_or(&window[..at]);
+            return Cut { end: from + line.len(), close, next: from + at + 1 };
+        }
+        let word = window.rfind(' ').filter(|at| *at > window.len() / 2).map(|at| from + at + 1);
+        let end = word.unwrap_or_else(|| self.whole_character(from, most));
+        Cut { end, close, next: end }
+    }
+
+    /// Returns the best allowed end of a paragraph, line, sentence or word in `window`.
+    fn boundary(&self, window: Range<usize>, allowed: impl Fn(usize) -> bool) -> Option<usize> {
+        // A short heading should not become a part of its own.
+        let enough = window.start + window.len() / 3;
+        let (mut line, mut sentence, mut word) = (None, None, None);
+        let mut next = self.text[window.end..].chars().next();
+        for (at, character) in self.text[window.clone()].char_indices().rev() {
+            let at = window.start + at + character.len_utf8();
+            let following = next.replace(character);
+            let is_space = following.is_some_and(char::is_whitespace);
+            let ends_sentence = match character {
+                '.' | '!' | '?' | '…' => is_space,
+                '。' | '！' | '？' => true,
+                _ => false,
+            };
+            if !(is_space || ends_sentence) || !allowed(at) {
                 continue;
             }
-            open = if open.is_some() { None } else { Some(from + at) };
+            if at >= enough && following == Some('\n') {
+                if self.text[window.start..at].trim_end_matches([' ', '\t', '\r']).ends_with('\n') {
+                    return Some(at);
+                }
+                line = line.or(Some(at));
+            }
+            sentence = sentence.or(Some(at).filter(|at| ends_sentence && *at >= enough));
+            word = word.or(Some(at).filter(|_| is_space));
         }
-        open
+        line.or(sentence).or(word)
     }
 
-    /// The line that opens a block again: with its language.
-    fn fence_line(&self, opener: &str, at: usize, from: usize) -> String {
-        if at == from && !opener.is_empty() && !self.text[at..].starts_with(FENCE) {
-            return opener.to_owned();
-        }
-        let line = self.text[at..].lines().next().unwrap_or(FENCE);
-        // A longer line is no language but code.
-        if line.len() <= 20 { format!("{line}\n") } else { format!("{FENCE}\n") }
-    }
-
-    /// Where to cut a part that may end here at the latest.
-    fn cut(&self, from: usize, most: usize, open: Option<usize>) -> usize {
-        // Before a block of code, where something else is before it.
-        let before = open.filter(|at| *at > from && !self.text[from..*at].trim().is_empty());
-        if let Some(at) = before {
-            return at;
-        }
-        let window = &self.text[from..most];
-        // Not so early that a short heading becomes a part of its own.
-        let enough = window.len() / 3;
-        let later = |at: Option<usize>| at.filter(|at| *at >= enough.max(1));
-        // A blank may be what did not fit any more.
-        let is_over = self.text[most..].starts_with(char::is_whitespace);
-        let word = || match is_over {
-            true => Some(window.len()),
-            false => window.rfind(char::is_whitespace).filter(|at| *at > 0),
-        };
-        let found = later(window.rfind("\n\n"))
-            .or_else(|| later(window.rfind('\n')))
-            .or_else(|| later(last_sentence(window)).filter(|_| open.is_none()))
-            .or_else(word)
-            .map(|at| from + at);
-        let link = |at: usize| {
-            let run = self.starts.partition_point(|start| *start < at).saturating_sub(1);
-            let start = self.starts[run];
-            (self.runs[run].link.is_some() && start > from && at > start).then_some(start)
-        };
-        match found {
-            Some(at) => link(at).unwrap_or(at),
-            None => link(most).unwrap_or_else(|| self.whole_character(from, most)),
-        }
-    }
-
-    /// The end of the last thing before `most` that people take for one character.
+    /// Returns the last grapheme boundary after `from` and up to `most`, or `most` if there is none.
     fn whole_character(&self, from: usize, most: usize) -> usize {
-        let mut cursor = GraphemeCursor::new(most, self.text.len(), true);
-        if cursor.is_boundary(self.text, 0) == Ok(true) {
+        let text = &self.text[from..];
+        let mut cursor = GraphemeCursor::new(most - from, text.len(), true);
+        if cursor.is_boundary(text, 0) == Ok(true) {
             return most;
         }
-        match cursor.prev_boundary(self.text, 0) {
-            Ok(Some(at)) if at > from => at,
+        match cursor.prev_boundary(text, 0) {
+            Ok(Some(at)) if at > 0 => from + at,
             _ => most,
         }
     }
 
-    fn part(&self, opener: &str, from: usize, to: usize, closes: bool) -> Vec<Run> {
+    fn part(&self, reopen: &str, range: Range<usize>, close: &str) -> Vec<Run> {
         let mut part = Vec::new();
-        if !opener.is_empty() {
-            part.push(Run::by_hand(opener));
+        if !reopen.is_empty() {
+            part.push(Run::by_hand(reopen));
         }
-        let end = from + self.text[from..to].trim_end().len();
-        let first = self.starts.partition_point(|start| *start <= from).saturating_sub(1);
-        let runs = self.runs.iter().zip(self.starts).skip(first);
-        for (run, start) in runs.take_while(|(_, start)| **start < end) {
-            let (begin, end) = ((*start).max(from), (start + run.text.len()).min(end));
+        let first = self.starts.partition_point(|start| *start <= range.start).saturating_sub(1);
+        let runs = self.runs[first..].iter().zip(&self.starts[first..]);
+        for (run, start) in runs.take_while(|(_, start)| **start < range.end) {
+            let (begin, end) = ((*start).max(range.start), (start + run.text.len()).min(range.end));
             if begin < end {
                 part.push(run.with(&self.text[begin..end]));
             }
         }
-        if closes {
-            part.push(Run::by_hand(format!("\n{FENCE}")));
+        if !close.is_empty() {
+            part.push(Run::by_hand(close));
         }
         part
     }
 }
 
-/// Where the last sentence that ends in a text does.
-fn last_sentence(text: &str) -> Option<usize> {
-    let mut next = None;
-    for (at, character) in text.char_indices().rev() {
-        let ends = match character {
-            '.' | '!' | '?' | '…' => next.is_some_and(char::is_whitespace),
-            '。' | '！' | '？' => true,
-            _ => false,
-        };
-        if ends {
-            return Some(at + character.len_utf8());
-        }
-        next = Some(character);
-    }
-    None
-}
-
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-    use unicode_segmentation::UnicodeSegmentation;
-
-    use super::super::platform::Unit;
-    use super::*;
-
-    fn texts(text: &str, max: usize, unit: Unit) -> Vec<String> {
-        let parts = split(&[Run::by_hand(text)], Bound::new(max, unit), false);
-        parts.iter().map(|part| part.iter().map(|run| run.text.as_str()).collect()).collect()
-    }
-
-    #[test]
-    fn o3_a_text_is_cut_where_a_reader_would_cut_it() {
-        for (text, max, wanted) in [
-            ("one two three", 20, vec!["one two three"]),
-            ("one two three", 8, vec!["one two", "three"]),
-            ("one two three", 7, vec!["one two", "three"]),
-            ("First one. Then two.", 15, vec!["First one.", "Then two."]),
-            ("a line\nanother one", 17, vec!["a line", "another one"]),
-            ("some text\n\nmore\ntext", 18, vec!["some text", "more\ntext"]),
-            ("see https://a.example/b?c=d", 24, vec!["see", "https://a.example/b?c=d"]),
-            ("aaaaaaaa", 3, vec!["aaa", "aaa", "aa"]),
-            ("👨‍👩‍👧👨‍👩‍👧", 9, vec!["👨‍👩‍👧", "👨‍👩‍👧"]),
-        ] {
-            assert_eq!(texts(text, max, Unit::Characters), wanted, "{text:?} by {max}");
-        }
-        assert_eq!(texts("äöü", 4, Unit::Bytes), ["äö", "ü"]);
-        assert_eq!(texts("😀😀😀", 4, Unit::Utf16), ["😀😀", "😀"]);
-    }
-
-    #[test]
-    fn o3_a_block_of_code_stays_whole_or_is_closed_and_opened_again() {
-        let code = "Look:\n```rs\nlet a = 1;\nlet b = 2;\n```";
-        assert_eq!(texts(code, 36, Unit::Characters), ["Look:", &code[6..]]);
-        let parts = texts(code, 24, Unit::Characters);
-        assert_eq!(parts, ["Look:", "```rs\nlet a = 1;\n```", "```rs\nlet b = 2;\n```"]);
-    }
-
-    #[test]
-    fn o3_marks_are_cut_with_their_text_and_links_are_not() {
-        let bold = Run { bold: true, ..Run::plain("bold and bold") };
-        let link = Run { link: Some("https://a.example".into()), ..Run::plain("a link") };
-        let runs = [bold, Run::plain(", then "), link.clone()];
-        let parts = split(&runs, Bound::new(22, Unit::Characters), false);
-        assert!(parts[0][0].bold && parts.len() == 2, "{parts:?}");
-        assert_eq!(parts[1], [link]);
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(2_000))]
-        #[test]
-        fn o3_nothing_is_lost_and_every_part_fits(
-            text in "([a-zäöü.😀👍🏽` \n]{0,12}|https://a\\.example/[a-z]{0,9}| |\n|```){0,60}",
-            max in 40_usize..80,
-            unit in prop::sample::select(vec![Unit::Characters, Unit::Utf16, Unit::Bytes]),
-        ) {
-            let parts = texts(&text, max, unit);
-            for part in &parts {
-                let longest = part.graphemes(true).map(|one| unit.len(one)).max().unwrap_or(0);
-                prop_assert!(unit.len(part) <= max.max(longest), "{part:?}");
-            }
-            if !text.contains("```") {
-                let letters = |text: &str| text.split_whitespace().collect::<String>();
-                prop_assert_eq!(letters(&parts.concat()), letters(&text));
-            }
-        }
-    }
-}
+mod tests;

@@ -8,41 +8,106 @@ use crate::content::Run;
 /// For Discord: its Markdown. A text goes out as its author wrote it, Markdown and all.
 #[cfg(feature = "discord")]
 pub(crate) fn discord(runs: &[Run]) -> String {
-    runs.iter().map(discord_run).collect()
+    let mut text = String::new();
+    for run in runs {
+        let shown = discord_run(run);
+        let touches = |mark| text.ends_with(mark) && shown.starts_with(mark);
+        if !run.is_plain() && (touches('*') || touches('`')) {
+            // The delimiters of two runs would merge into one.
+            text.push('\u{200b}');
+        }
+        text += &shown;
+    }
+    text
 }
 
 #[cfg(feature = "discord")]
 fn discord_run(run: &Run) -> String {
-    let text = match run.code {
+    let words = run.text.split_inclusive(char::is_whitespace);
+    let text = match &run.link {
         _ if run.by_hand => run.text.clone(),
-        // Nothing inside is a mark but the one that ends it.
-        true => format!("``{}``", run.text.replace('`', "\u{2cb}")),
-        false => run.text.split_inclusive(char::is_whitespace).map(escaped_word).collect(),
+        // Discord does not accept a URL as the text of a link.
+        Some(url) if *url == run.text => return format!("<{}>", discord_url(url)),
+        None if run.code => discord_code(&run.text),
+        None => words.map(escaped_word).collect(),
+        Some(_) if run.code => discord_code(&discord_label(&run.text)),
+        // Discord shows the backslashes in a link's text, so similar characters replace markup there.
+        Some(_) => discord_label(&words.map(without_marks).collect::<String>()),
     };
     let text = enclosed(&enclosed(&text, "*", run.italic), "**", run.bold);
     match &run.link {
-        Some(url) => format!("[{text}](<{url}>)"),
-        None => text,
+        Some(url) if !text.trim().is_empty() => format!("[{text}](<{}>)", discord_url(url)),
+        _ => text,
     }
+}
+
+/// Formats code. Only the backticks that could end it are replaced.
+#[cfg(feature = "discord")]
+fn discord_code(code: &str) -> String {
+    let code = code.replace("``", "\u{2cb}\u{2cb}");
+    if code.contains('\n') {
+        return format!("```\n{code}\n```");
+    }
+    let pad = |is_needed| if is_needed { " " } else { "" };
+    format!("``{}{code}{}``", pad(code.starts_with('`')), pad(code.ends_with('`')))
+}
+
+/// Replaces the characters that would end a link's text, or start a mention or a spoiler in it.
+#[cfg(feature = "discord")]
+fn discord_label(text: &str) -> String {
+    let similar = |character| match character {
+        '[' => '\u{ff3b}',
+        ']' => '\u{ff3d}',
+        '<' => '\u{2039}',
+        '|' => '\u{2223}',
+        '\\' => '\u{2216}',
+        '@' => '\u{ff20}',
+        '\n' => ' ',
+        other => other,
+    };
+    text.chars().map(similar).collect()
+}
+
+/// Percent-encodes the characters that would end a link. Discord accepts pairs of parentheses that are not nested.
+#[cfg(feature = "discord")]
+fn discord_url(url: &str) -> String {
+    use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+    const UNSAFE: &AsciiSet = &CONTROLS.add(b' ').add(b'<').add(b'>').add(b'\\');
+    const WITH_PARENTHESES: &AsciiSet = &UNSAFE.add(b'(').add(b')');
+    let parentheses: String = url.matches(['(', ')']).collect();
+    let are_pairs = parentheses.as_bytes().chunks(2).all(|pair| pair == b"()");
+    utf8_percent_encode(url, if are_pairs { UNSAFE } else { WITH_PARENTHESES }).to_string()
 }
 
 /// For WhatsApp: its own marks, which count at the edge of a word only, and of which none can be escaped. So
 /// there a sign that looks the same stands for them.
 #[cfg(any(feature = "meta", feature = "whatsapp-web"))]
 pub(crate) fn whatsapp(runs: &[Run]) -> String {
-    let show = |run: &Run| {
-        let text = match run.by_hand {
-            true => run.text.clone(),
-            false => run.text.split_inclusive(char::is_whitespace).map(unmarked_word).collect(),
-        };
-        let text = enclosed(&enclosed(&text, "_", run.italic), "*", run.bold);
-        let text = enclosed(&text, "`", run.code);
-        match &run.link {
-            Some(url) if run.text != *url => format!("{text} ({url})"),
-            _ => text,
+    let mut text = String::new();
+    for same in runs.chunk_by(|a, b| a.link == b.link) {
+        text.extend(same.iter().map(whatsapp_run));
+        if let Some(url) = same[0].link.as_ref().filter(|url| same[0].text != **url) {
+            text.extend([" (", url, ")"]);
         }
+    }
+    text
+}
+
+#[cfg(any(feature = "meta", feature = "whatsapp-web"))]
+fn whatsapp_run(run: &Run) -> String {
+    if run.code && run.text.contains('\n') {
+        return format!("```{}```", run.text.replace('`', "\u{2cb}"));
+    }
+    let word = |word: &str| {
+        if run.by_hand || word.contains("://") { word.to_owned() } else { without_marks(word) }
     };
-    runs.iter().map(show).collect()
+    // Bold and italic end with the line.
+    let line = |line: &str| {
+        let text: String = line.split_inclusive(char::is_whitespace).map(word).collect();
+        let text = enclosed(&enclosed(&text, "_", run.italic), "*", run.bold);
+        enclosed(&text, "`", run.code)
+    };
+    run.text.split_inclusive('\n').map(line).collect()
 }
 
 /// For mail: HTML.
@@ -55,6 +120,11 @@ pub(crate) fn html(runs: &[Run]) -> String {
             if on {
                 text = format!("<{tag}>{text}</{tag}>");
             }
+        }
+        if run.code && run.text.contains('\n') {
+            // HTML would collapse the indentation.
+            text =
+                format!("<span style=\"white-space:pre-wrap\">{}</span>", text.replace('\n', ""));
         }
         if let Some(url) = &run.link {
             text = format!("<a href=\"{}\">{text}</a>", html_text(url));
@@ -99,12 +169,9 @@ fn escaped_word(word: &str) -> String {
     escaped + address
 }
 
-/// A word without marks at an edge. An address stays as it is.
-#[cfg(any(feature = "meta", feature = "whatsapp-web"))]
-fn unmarked_word(word: &str) -> String {
-    if word.contains("://") {
-        return word.to_owned();
-    }
+/// Replaces the markup characters at the edges of a word with similar characters.
+#[cfg(any(feature = "discord", feature = "meta", feature = "whatsapp-web"))]
+fn without_marks(word: &str) -> String {
     let is_inner = |c: Option<char>| c.is_some_and(char::is_alphanumeric);
     let mut before = None;
     let mut characters = word.chars().peekable();
@@ -166,5 +233,37 @@ mod tests {
         assert_eq!(said, r"https\:\/\/a\.example\/\[b\]\(c\) xhttps\:\/\/\*");
         // What authors write by hand.
         assert_eq!(discord(&crate::Content::text("**bold**").as_runs()), "**bold**");
+    }
+
+    #[test]
+    fn x6_each_platform_shows_links_and_code_as_they_were_parsed() {
+        for (content, on_discord, on_whatsapp) in [
+            (
+                markup!("[Tea](https://a.b/T_(m))"),
+                "[Tea](<https://a.b/T_(m)>)",
+                "Tea (https://a.b/T_(m))",
+            ),
+            (markup!("[a]({})", "https://a.b/)c"), "[a](<https://a.b/%29c>)", "a (https://a.b/)c)"),
+            (
+                markup!("[St. {}](https://a.b)", "*A*]"),
+                "[St. ∗A∗］](<https://a.b>)",
+                "St. ∗A∗] (https://a.b)",
+            ),
+            (markup!("[https://a.b](https://a.b)"), "<https://a.b>", "https://a.b"),
+            (
+                markup!("[a *b*](https://a.b)"),
+                "[a ](<https://a.b>)[*b*](<https://a.b>)",
+                "a _b_ (https://a.b)",
+            ),
+            (markup!("`` `a` ``"), "`` `a` ``", "`ˋaˋ`"),
+            (markup!("```\n_a\n  {}\n```", "```"), "```\n_a\n  ˋˋ`\n```", "```_a\n  ˋˋˋ```"),
+            (markup!("**a\nb**"), "**a\nb**", "*a*\n*b*"),
+        ] {
+            assert_eq!(discord(&content.runs), on_discord);
+            assert_eq!(whatsapp(&content.runs), on_whatsapp);
+        }
+        assert_eq!(discord(&markup!("*a**b***").runs), "*a*\u{200b}***b***");
+        let code = html(&markup!("```\na\n  b\n```").runs);
+        assert!(code.contains("pre-wrap\"><code>a<br>  b</code>"), "{code}");
     }
 }
