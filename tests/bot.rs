@@ -13,6 +13,8 @@ mod bot {
     mod discord_gateway;
     mod discord_speaks;
     mod durability;
+    mod edits;
+    mod edits_failover;
     mod email;
     mod events;
     mod eviction;

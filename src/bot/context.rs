@@ -159,9 +159,10 @@ impl Ctx {
         }
     }
 
-    /// Shows a typing indicator. Does nothing if the platform has none.
+    /// Shows a typing indicator until the next reply or the end of the turn. Does nothing if the
+    /// platform has none.
     pub async fn typing(&self) -> Result<(), ReplyError> {
-        self.scope.gesture(Gesture::Typing).await
+        self.scope.start_typing().await
     }
 
     /// Marks the message as read. Does nothing if the platform has no read receipts.

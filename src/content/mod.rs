@@ -23,6 +23,7 @@ mod error;
 mod fit;
 mod markup;
 mod media;
+mod part;
 mod platform;
 mod received;
 mod run;
@@ -35,6 +36,7 @@ pub use fit::fit;
 pub use markup::placeholders;
 pub(crate) use media::mime_of;
 pub use media::{Media, MediaKind, Source, StoredFile};
+pub(crate) use part::Part;
 #[cfg(any(feature = "discord", feature = "email", feature = "meta"))]
 pub(crate) use platform::MEDIA;
 pub use platform::{Bound, Kind, Platform, Support, Unit};

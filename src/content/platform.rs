@@ -2,6 +2,7 @@
 //! holds the table of the manual to what is done.
 
 use std::fmt;
+use std::time::Duration;
 
 use unicode_segmentation::UnicodeSegmentation;
 
@@ -219,6 +220,10 @@ pub struct Platform {
     pub(crate) program: bool,
     /// In a group it passes on only what answers the bot's own messages.
     pub(crate) hears_replies: bool,
+    /// Whether sent messages can be edited and deleted.
+    pub(crate) edits: bool,
+    /// How often a typing indicator is renewed.
+    pub(crate) typing_interval: Duration,
 }
 
 /// What comes as a file.
@@ -247,6 +252,8 @@ impl Platform {
             files: Vec::new(),
             program: false,
             hears_replies: false,
+            edits: false,
+            typing_interval: Duration::from_secs(4),
         }
     }
 
@@ -315,6 +322,23 @@ impl Platform {
     /// Returns the upload limit in bytes, or `None` if this kind of file cannot be uploaded.
     pub fn file_max(&self, kind: Kind) -> Option<u64> {
         self.files.iter().find(|known| known.0 == kind).map(|known| known.1)
+    }
+
+    /// Declares that the provider can edit and delete sent messages. The bot then skips the
+    /// unchanged parts of a replacement, and edits of a message that is about to be deleted.
+    #[must_use]
+    pub fn edits(mut self) -> Self {
+        self.edits = true;
+        self
+    }
+
+    /// Sets how often the bot renews a typing indicator. Choose an interval that is shorter than
+    /// the time for which the platform shows it. Defaults to 4 seconds, and is limited to the range
+    /// from 1 second to 1 hour.
+    #[must_use]
+    pub fn typing_interval(mut self, interval: Duration) -> Self {
+        self.typing_interval = interval.clamp(Duration::from_secs(1), Duration::from_secs(3_600));
+        self
     }
 
     /// Declares that in group chats, the bot receives only replies to its own messages. Questions

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::media::{Media, MediaKind, Source};
+use super::part::Part;
 use super::run::Run;
 
 /// The maximum length of a button or row id in bytes, which is Telegram's limit.
@@ -49,6 +50,9 @@ pub struct Content {
     /// The change to apply to the earlier message with the same tag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<Change>,
+    /// The message's place among the parts of a tagged reply that was split.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) part: Option<Box<Part>>,
     /// A question is asked however many answers it has: those that the platform has no room for are
     /// numbered, not refused.
     #[serde(skip)]
@@ -342,7 +346,7 @@ impl Content {
     }
 
     /// Tags the message so that you can edit or delete it later. A tag refers to the chat's most
-    /// recent message with that tag.
+    /// recent message with that tag, including all parts of a message that was split.
     ///
     /// ```
     /// use botmesh::Content;
@@ -360,7 +364,7 @@ impl Content {
     /// Replaces the message with this tag, and keeps the tag.
     ///
     /// If no message has the tag or the platform does not support editing, this is sent as a new
-    /// message.
+    /// message. An edit that is still waiting in the outbox is skipped if a later one supersedes it.
     #[doc(alias = "edit")]
     #[must_use]
     pub fn replacing(self, tag: impl Into<String>) -> Self {
@@ -389,6 +393,7 @@ impl Content {
             native,
             tag,
             change,
+            part,
             numbers_many: _,
             is_question: _,
             awaits_reply,
@@ -404,6 +409,7 @@ impl Content {
             && native.is_none()
             && tag.is_none()
             && change.is_none()
+            && part.is_none()
             && !awaits_reply
     }
 

@@ -407,14 +407,24 @@ pub trait Provider: Send + Sync + 'static {
     /// Edits a sent message, or deletes it if `content` is `None`. Must be idempotent.
     ///
     /// Returns the message's id after the edit. Returns `None` if the edit is not supported and
-    /// nothing was changed; the bot then sends the content as a new message. The default
-    /// implementation always returns `None`.
+    /// nothing was changed; the bot then sends the content as a new message, and deletes the old
+    /// one after that. The default implementation always returns `None`.
     async fn edit(
         &self,
         _delivery: &Delivery,
         _sent: &SentId,
         _content: Option<&Content>,
     ) -> Result<Option<SentId>, SendError> {
+        Ok(None)
+    }
+
+    /// Returns the id of a placeholder that the platform shows until the bot responds to the
+    /// message that caused `delivery`, such as Discord's "thinking" state. Defaults to `None`.
+    ///
+    /// While there is a placeholder, the bot sends a replacement as a new message, which is
+    /// expected to fill the placeholder. For a deletion, the bot also deletes the placeholder with
+    /// [`Provider::edit`].
+    async fn placeholder(&self, _delivery: &Delivery) -> Result<Option<SentId>, SendError> {
         Ok(None)
     }
 
@@ -508,6 +518,10 @@ impl<P: Provider + ?Sized> Provider for Arc<P> {
         content: Option<&Content>,
     ) -> Result<Option<SentId>, SendError> {
         (**self).edit(delivery, sent, content).await
+    }
+
+    async fn placeholder(&self, delivery: &Delivery) -> Result<Option<SentId>, SendError> {
+        (**self).placeholder(delivery).await
     }
 
     async fn gesture(&self, message: &Message, gesture: &Gesture) -> Result<(), SendError> {

@@ -329,3 +329,34 @@ async fn g3_a_reply_that_is_recorded_while_its_outbox_is_read_goes_out_once() {
     assert_eq!(provider.resent(), 0);
     bot.stop().await.unwrap();
 }
+
+/// The store reports no features, like a cluster that still has a node of an earlier release.
+#[tokio::test]
+async fn x1_a_tag_row_stays_readable_for_an_earlier_release() {
+    use botmesh::Content;
+    use botmesh::provider::telegram::Telegram;
+    use support::bot_api::{BotApi, TOKEN};
+
+    let rows: Arc<dyn Store> = Arc::new(MemoryHub::new().store(MemoryHub::default_prefix()));
+    let api = BotApi::start().await;
+    let bot = Bot::builder()
+        .provider(Telegram::new("tg", TOKEN).base_url(&api.url).poll_seconds(20))
+        .store(Plain { delay: None, rows: rows.clone(), commits: Arc::default() })
+        .on(Route::Any, async |ctx| {
+            ctx.reply(Content::text("x".repeat(ctx.text().parse()?)).replacing("a")).await?;
+            Ok(ctx.reply("end").await?)
+        });
+    let bot = bot.build().await.unwrap();
+    bot.start().await.unwrap();
+    for (length, messages) in [("9000", 4), ("1", 3)] {
+        api.says(7, length);
+        let shown = || api.shown(7);
+        until("it is shown", || {
+            shown().len() == messages && shown()[messages - 1]["text"] == "end"
+        })
+        .await;
+        let stored = rows.scan(Table::Kv, Some("botmesh.said/"), 1).await.unwrap();
+        assert_eq!(stored[0].1.value, b"1", "the id of the first part");
+    }
+    until("the other parts are deleted", || api.sent_to(7) == ["x", "", "", "end", "end"]).await;
+}

@@ -6,7 +6,7 @@
 //! One question for updates may be open at a time: a newer one ends it with 409. A question from an offset on
 //! forgets the updates before it.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -37,6 +37,8 @@ struct Inner {
     next: i64,
     updates: VecDeque<Value>,
     sent: Vec<Sent>,
+    /// The current fields of the messages that are not deleted, by id.
+    shown: BTreeMap<usize, Value>,
     /// What succeeded, whole: the method and what it was given.
     calls: Vec<(String, Value)>,
     /// Files that came with them.
@@ -145,6 +147,11 @@ impl BotApi {
     pub fn sent_to(&self, chat: i64) -> Vec<String> {
         let sent = self.sent().into_iter().filter(|sent| sent.chat == chat);
         sent.map(|sent| sent.text).collect()
+    }
+
+    /// Returns the fields of the messages that the chat shows now, in order.
+    pub fn shown(&self, chat: i64) -> Vec<Value> {
+        self.inner.lock().shown.values().filter(|shown| shown["chat_id"] == chat).cloned().collect()
     }
 
     /// The next send is answered so.
@@ -434,6 +441,8 @@ fn send(
     inner.files.extend(files);
     inner.calls.push((method.to_owned(), asked.clone()));
     inner.sent.push(Sent { chat, text: text.to_owned() });
+    let id = inner.sent.len();
+    inner.shown.insert(id, asked.clone());
     let mut sent = message(chat, text);
     sent["message_id"] = inner.sent.len().into();
     sent["from"] = json!({ "id": 4242, "is_bot": true, "first_name": "Bot" });
@@ -442,26 +451,25 @@ fn send(
     ok(sent)
 }
 
-/// Changes a text that was sent, or takes it away; as the real one it refuses what changes nothing.
+/// Edits a message's text and buttons, or deletes a message.
 fn edit(shared: &Shared, method: &str, asked: &Value) -> Response {
     let mut inner = shared.inner.lock();
-    let number =
-        asked["message_id"].as_u64().and_then(|id| usize::try_from(id).ok()?.checked_sub(1));
-    let known = number.and_then(|at| inner.sent.get_mut(at));
-    let Some(sent) = known.filter(|sent| Some(sent.chat) == asked["chat_id"].as_i64()) else {
+    let id = usize::try_from(asked["message_id"].as_u64().unwrap_or_default()).unwrap();
+    let Some(old) = inner.shown.get(&id).filter(|old| old["chat_id"] == asked["chat_id"]) else {
         return error(400, "Bad Request: message to edit not found");
     };
-    let text = asked["text"].as_str().unwrap_or_default().to_owned();
-    if sent.text.is_empty() {
-        return error(400, "Bad Request: message can't be edited");
+    if method.eq_ignore_ascii_case("deleteMessage") {
+        inner.shown.remove(&id);
+    } else if old["text"].is_null() {
+        return error(400, "Bad Request: there is no text in the message to edit");
+    } else if ["text", "entities", "reply_markup"].iter().all(|field| old[field] == asked[field]) {
+        return error(400, "Bad Request: message is not modified");
+    } else if let Some(fault) = fault("sendmessage", asked) {
+        return error(400, fault);
+    } else {
+        inner.shown.insert(id, asked.clone());
     }
-    if sent.text == text {
-        return error(
-            400,
-            "Bad Request: message is not modified: specified new message content is the same",
-        );
-    }
-    sent.text = text;
+    asked["text"].as_str().unwrap_or_default().clone_into(&mut inner.sent[id - 1].text);
     inner.calls.push((method.to_owned(), asked.clone()));
     drop(inner);
     shared.changed.send_modify(|n| *n += 1);

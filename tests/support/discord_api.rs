@@ -50,6 +50,10 @@ pub struct Asked {
     pub acknowledged: Option<(u64, Duration)>,
     /// Every text its answer ever had.
     pub answers: Vec<String>,
+    /// Whether its response, or the "thinking" state, was deleted.
+    pub is_deleted: bool,
+    /// The id of the message that is its response.
+    pub(super) response: Option<String>,
     pub(super) at: Option<Instant>,
 }
 

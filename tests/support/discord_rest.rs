@@ -118,7 +118,16 @@ fn answer(
             inner.gestures.push(path[2..].join("/"));
             (204, Value::Null, Vec::new())
         }
-        ("PATCH" | "DELETE", ["channels", _, "messages", id]) => {
+        ("PATCH" | "DELETE", ["channels", channel, "messages", id]) => {
+            if inner.hidden_channels.contains(*channel) {
+                return no(403, 50_001, "Missing Access");
+            }
+            let mut interactions = inner.interactions.values();
+            if let Some(open) = interactions.find(|open| open.response.as_deref() == Some(*id)) {
+                let token = open.token.clone();
+                let path = ["webhooks", BOT, &token, "messages", "@original"];
+                return answer(inner, gateway, method, &path, asked);
+            }
             let Some(at) = inner.sent.iter().position(|sent| sent.id == *id) else {
                 return no(404, 10_008, "Unknown Message");
             };
@@ -153,13 +162,21 @@ fn answer(
             open.acknowledged = Some((kind, since));
             (204, Value::Null, Vec::new())
         }
-        ("PATCH", ["webhooks", BOT, token, "messages", "@original"]) => {
+        ("PATCH" | "DELETE", ["webhooks", BOT, token, "messages", wanted]) => {
             let id = inner.id();
             let open = inner.interactions.values_mut().find(|open| open.token == *token);
             let Some(open) = open.filter(|open| matches!(open.acknowledged, Some((4 | 5, _))))
             else {
                 return no(404, 10_015, "Unknown Webhook");
             };
+            let id = open.response.get_or_insert(id).clone();
+            if open.is_deleted || ![id.as_str(), "@original"].contains(wanted) {
+                return no(404, 10_008, "Unknown Message");
+            }
+            if *method == Method::DELETE {
+                open.is_deleted = true;
+                return (204, Value::Null, Vec::new());
+            }
             match text(asked) {
                 Err(refused) => refused,
                 Ok(text) => {

@@ -122,7 +122,8 @@ impl<S> Convo<S> {
         self.core.set_idle(after, idle);
     }
 
-    /// Shows a typing indicator. Does nothing if the platform has none.
+    /// Shows a typing indicator until the next reply or the end of the turn. Does nothing if the
+    /// platform has none.
     pub async fn typing(&self) -> Result<(), ConvoError> {
         Ok(self.core.scope()?.typing().await?)
     }

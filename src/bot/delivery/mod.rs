@@ -9,6 +9,8 @@
 //! | `files` | pictures and documents that a bot says |
 //! | `gate` | when a message may go out, as far as its account is concerned |
 //! | `outbox` | sends what turns have committed, in order, once |
+//! | `tagged`, `tag_rows`, `tags` | edit and delete the messages that a tag covers |
+//! | `drafts` | finds the edits that need not be sent |
 //! | `backlog` | counts unsent replies, and warns about failing ones |
 //! | `unsent` | reads what is to be sent next, and what of it is in doubt |
 //! | `send` | one send, for as long as its lease is renewed |
@@ -18,6 +20,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod backlog;
+mod drafts;
 pub(crate) mod files;
 pub(crate) mod gate;
 pub(crate) mod intake;
@@ -27,6 +30,8 @@ pub(crate) mod record;
 pub(crate) mod seen;
 pub(crate) mod send;
 pub(crate) mod send_state;
+mod tag_rows;
+mod tagged;
 pub(crate) mod tags;
 pub(crate) mod undelivered;
 pub(crate) mod undelivered_rows;

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::backlog::{LATE, TrackedRoom};
+use super::drafts::Drafts;
 use super::gate;
 use super::send::{Tries, back_off, hand_over};
 use super::send_state::Sender;
@@ -140,11 +141,25 @@ async fn pass(
         return mark(services, room, number, me).await.unwrap_or(Pass::More);
     }
     let last = entries.last().filter(|_| is_all).map(|entry| entry.number);
-    for entry in &entries {
+    let (drafts, mut skipped) = (Drafts::new(services, chat, &entries), None);
+    for (at, entry) in entries.iter().enumerate() {
         tries.at(entry.number);
         let doubtful = in_doubt.contains(&entry.number);
         if doubtful && tries.doubt(me) {
             unknown(services, chat, entry);
+        }
+        if drafts.is_obsolete(at).await {
+            backlog.sent();
+            skipped = Some(entry.number);
+            continue;
+        }
+        // Recorded before the next goes out, because the first unrecorded entry is the one in doubt.
+        if let Some(number) = skipped.take() {
+            // The next page may supersede this entry too.
+            let more = (!is_all).then_some(Pass::More);
+            if let Some(pass) = mark(services, room, number, me).await.or(more) {
+                return pass;
+            }
         }
         let sent = match doubtful && services.on_unknown == OnUnknown::Drop {
             true => Sent::Yes,

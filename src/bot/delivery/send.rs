@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{files, tags};
+use super::{files, tagged};
 use crate::bot::runtime::services::{Phase, Services};
 use crate::clock::{BootInstant, ended};
 use crate::content::{Content, Platform};
@@ -151,7 +151,7 @@ async fn under_lease(
             let said = (delivery, loaded.as_ref().unwrap_or(content));
             match program {
                 true => provider.send_content(said.0, said.1, &lease).await,
-                false => tags::send(&*services.store, provider, said, &lease).await,
+                false => tagged::send(services, provider, said, &lease).await,
             }
         } => sent,
         () = services.clock.sleep_until(services.clock.now() + timeout) => {

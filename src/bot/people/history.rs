@@ -3,7 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::bot::delivery::tags::name_of;
+use crate::bot::delivery::tags::{digest, name_of};
+use crate::content::{Change, Content};
 use crate::store::{Expect, Op, RowKey, Table};
 use crate::types::ChatKey;
 
@@ -14,7 +15,7 @@ pub(crate) const MESSAGES_MAX: usize = 100;
 /// So much text is remembered of a chat: a fraction of what a row may hold, since escapes make it longer.
 const BYTES_MAX: usize = 128 * 1024;
 /// What a message takes besides its text.
-const ROOM: usize = 64;
+const ROOM: usize = 112;
 /// Longer texts are cut.
 const CHARACTERS_MAX: usize = 4_000;
 
@@ -40,9 +41,55 @@ pub struct PastMessage {
     pub at_ms: u64,
 }
 
-impl PastMessage {
+/// A message as it is stored, or a change to one.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Note {
+    #[serde(flatten)]
+    message: PastMessage,
+    /// The digest of the message's tag. An earlier release ignores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tag: Option<String>,
+    #[serde(skip)]
+    change: Option<Change>,
+}
+
+impl Note {
     pub(crate) fn new(from: Speaker, text: &str, at_ms: u64) -> Self {
-        Self { from, text: text.chars().take(CHARACTERS_MAX).collect(), at_ms }
+        let text = text.chars().take(CHARACTERS_MAX).collect();
+        Self { message: PastMessage { from, text, at_ms }, tag: None, change: None }
+    }
+
+    pub(crate) fn of_reply(content: &Content, at_ms: u64) -> Self {
+        let (tag, change) = (content.tag.as_deref().map(digest), content.change);
+        Self { tag, change, ..Self::new(Speaker::Bot, &content.to_text(), at_ms) }
+    }
+
+    /// Adds this note to those of a turn. Consecutive drafts take the memory of one.
+    pub(crate) fn append_to(self, notes: &mut Vec<Self>) {
+        let last = notes.last_mut().filter(|last| last.change != Some(Change::Delete));
+        match last.filter(|last| last.tag == self.tag && self.change == Some(Change::Replace)) {
+            Some(last) => last.message.text = self.message.text,
+            None => notes.push(self),
+        }
+    }
+
+    /// Adds, replaces or deletes a message of the history.
+    fn apply_to(self, history: &mut Vec<Self>) {
+        let recent = history.len().saturating_sub(2 * MESSAGES_MAX)..history.len();
+        let tagged =
+            self.tag.as_ref().and_then(|_| recent.rev().find(|at| history[*at].tag == self.tag));
+        match (self.change, tagged) {
+            (Some(Change::Replace), Some(at)) => history[at].message.text = self.message.text,
+            (Some(Change::Delete), Some(at)) => drop(history.remove(at)),
+            (Some(Change::Delete), None) => {}
+            (_, tagged) => {
+                // A tag refers to the most recent message only.
+                if let Some(at) = tagged {
+                    history[at].tag = None;
+                }
+                history.push(self);
+            }
+        }
     }
 }
 
@@ -56,20 +103,16 @@ pub(crate) fn read(value: &[u8]) -> Vec<PastMessage> {
     serde_json::from_slice(value).unwrap_or_default()
 }
 
-/// The write that adds these, and forgets the oldest past `max`.
-pub(crate) fn add(
-    chat: &ChatKey,
-    mut known: Vec<PastMessage>,
-    new: Vec<PastMessage>,
-    max: usize,
-) -> Op {
-    known.extend(new);
+/// Returns the write that applies `new` to the row's `stored` value, and retains the newest `max` messages.
+pub(crate) fn add(chat: &ChatKey, stored: &[u8], new: Vec<Note>, max: usize) -> Op {
+    let mut known: Vec<Note> = serde_json::from_slice(stored).unwrap_or_default();
+    new.into_iter().for_each(|note| note.apply_to(&mut known));
     known.drain(..known.len().saturating_sub(max));
     // A row has a bound, and some writing takes four bytes a character.
-    let mut bytes: usize = known.iter().map(|one| one.text.len() + ROOM).sum();
+    let mut bytes: usize = known.iter().map(|one| one.message.text.len() + ROOM).sum();
     let too_many = known.iter().take_while(|one| {
         let over = bytes > BYTES_MAX;
-        bytes -= one.text.len() + ROOM;
+        bytes -= one.message.text.len() + ROOM;
         over
     });
     let too_many = too_many.count();
@@ -86,12 +129,10 @@ mod tests {
 
     #[test]
     fn o9_whatever_was_said_fits_into_its_row() {
-        let long = |text: &str| PastMessage::new(Speaker::User, &text.repeat(CHARACTERS_MAX), 7);
+        let long = |text: &str| Note::new(Speaker::User, &text.repeat(CHARACTERS_MAX), 7);
         for text in ["\u{1}", "語", "😀", "x"] {
             let chat = ChatKey::new("x", "ann");
-            let Op::Put { value, .. } =
-                add(&chat, vec![long(text); 99], vec![long(text)], MESSAGES_MAX)
-            else {
+            let Op::Put { value, .. } = add(&chat, &[], vec![long(text); 100], MESSAGES_MAX) else {
                 panic!("it is written")
             };
             assert!(value.len() < VALUE_BYTES_MAX, "{text:?}: {}", value.len());

@@ -99,7 +99,13 @@ pub(crate) async fn work(
     let _at_work = services.drain.handles(&message.chat.channel);
     let mut held = runtime.chats.hold(&message.chat, began).await;
     let scope = Scope::new(services.clone(), turn, message, cause);
-    TurnRun { runtime, scope, attempt, places: permits.into() }.run(&mut held).await;
+    let run = TurnRun { runtime, scope, attempt, places: permits.into() };
+    tokio::select! {
+        biased;
+        () = run.run(&mut held) => {}
+        never = run.scope.repeat_typing() => match never {},
+    }
+    drop(run);
     let now = services.clock.now();
     services.activity.handled(now, now - began);
 }

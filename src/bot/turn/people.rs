@@ -140,8 +140,8 @@ impl TurnRun {
         };
         let known = self.runtime.store.read(&history::row(chat), how).await;
         let known = known.map_err(|source| self.unread(source))?;
-        let known = known.map(|row| history::read(&row.value)).unwrap_or_default();
-        let write = history::add(chat, known, new, max);
+        let known = known.map(|row| row.value).unwrap_or_default();
+        let write = history::add(chat, &known, new, max);
         if self.runtime.fenced_store {
             return Ok(Some(write));
         }

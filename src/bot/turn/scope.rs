@@ -8,6 +8,7 @@
 //! where the replica dies right after asking.
 
 mod reply;
+mod typing;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use crate::bot::delivery::record::OWN_KINDS;
 use crate::bot::error::{BoxError, ReplyError, RuntimeError};
 use crate::bot::events::Event;
 use crate::bot::handle::BotHandle;
-use crate::bot::people::history::{PastMessage, Speaker};
+use crate::bot::people::history::{Note, Speaker};
 use crate::bot::runtime::services::{Phase, Services};
 use crate::bot::user_state::Rows;
 use crate::clock::BootInstant;
@@ -75,6 +76,7 @@ pub(crate) struct Scope {
     // What was said and not committed; the step appends, the driver takes. One lock because both
     // sides are tasks' short critical sections.
     said: Mutex<Said>,
+    typing: typing::Typing,
 }
 
 struct Said {
@@ -83,7 +85,7 @@ struct Said {
     steps: u32,
     step_started: BootInstant,
     /// For the chat's history.
-    remembered: Vec<PastMessage>,
+    remembered: Vec<Note>,
     /// What is written with the turn's end.
     writes: Vec<Op>,
 }
@@ -109,7 +111,19 @@ impl Scope {
         let said = Mutex::new(said);
         let (stored, told) = (Mutex::new(Stored::Known(None)), AtomicBool::new(false));
         let holding = AtomicBool::new(services.durable);
-        Arc::new(Self { turn, message, origin, services, cause, stored, told, holding, said })
+        let typing = typing::Typing::default();
+        Arc::new(Self {
+            turn,
+            message,
+            origin,
+            services,
+            cause,
+            stored,
+            told,
+            holding,
+            said,
+            typing,
+        })
     }
 
     pub(crate) fn cause(&self) -> Cause {
@@ -359,8 +373,8 @@ impl Scope {
     /// Notes what was said, where the bot remembers that.
     pub(crate) fn remember(&self, from: Speaker, text: &str) {
         if self.services.people.history > 0 {
-            let message = PastMessage::new(from, text, self.services.store.now_ms());
-            self.said.lock().remembered.push(message);
+            let note = Note::new(from, text, self.services.store.now_ms());
+            self.said.lock().remembered.push(note);
         }
     }
 
@@ -379,7 +393,7 @@ impl Scope {
     }
 
     /// What was noted, taken out.
-    pub(crate) fn take_remembered(&self) -> Vec<PastMessage> {
+    pub(crate) fn take_remembered(&self) -> Vec<Note> {
         std::mem::take(&mut self.said.lock().remembered)
     }
 
@@ -476,7 +490,7 @@ impl LentTurn for Scope {
     }
 
     async fn typing(&self) -> Result<(), ReplyError> {
-        self.gesture(Gesture::Typing).await
+        self.start_typing().await
     }
 
     async fn load_file(&self, file: &File, bytes_max: u64) -> Result<Bytes, FileError> {

@@ -134,12 +134,15 @@ impl Discord {
     }
 
     /// The interaction of that id, where its answer is still to be given.
-    async fn answerable(&self, id: &str) -> Result<Option<StoredInteraction>, SendError> {
+    pub(super) async fn answerable(
+        &self,
+        id: &str,
+    ) -> Result<Option<StoredInteraction>, SendError> {
         Ok(self.asked(id).await?.filter(|asked| asked.answers))
     }
 
     /// The interaction of that id, while Discord takes answers to it.
-    async fn asked(&self, id: &str) -> Result<Option<StoredInteraction>, SendError> {
+    pub(super) async fn asked(&self, id: &str) -> Result<Option<StoredInteraction>, SendError> {
         let Some(made) = made_ms(id) else { return Ok(None) };
         if now_ms().saturating_sub(made) > millis(ANSWERABLE) {
             return Ok(None);
@@ -160,7 +163,7 @@ impl Discord {
         Ok(asked)
     }
 
-    async fn write(&self, asked: &StoredInteraction) -> Result<(), SendError> {
+    pub(super) async fn write(&self, asked: &StoredInteraction) -> Result<(), SendError> {
         let kept = self.link()?.keep(&self.id, vec![asked.row()], ANSWERABLE).await;
         kept.map_err(not_sent)?;
         self.interactions.update(asked);

@@ -137,6 +137,14 @@ impl Provider for Discord {
         self.edit_message(delivery, sent, content).await
     }
 
+    async fn placeholder(&self, delivery: &Delivery) -> Result<Option<SentId>, SendError> {
+        let asked = self.answerable(&delivery.in_reply_to).await?;
+        // An earlier attempt of this delivery may have failed.
+        let is_thinking =
+            asked.is_some_and(|asked| asked.answer.is_none_or(|id| id == delivery.id));
+        Ok(is_thinking.then(|| SentId(edit::ORIGINAL.to_owned())))
+    }
+
     async fn gesture(&self, message: &Message, gesture: &Gesture) -> Result<(), SendError> {
         self.make_gesture(message, gesture).await
     }

@@ -1,5 +1,7 @@
 //! What a bot says, as Discord takes it.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use crate::content::{Bound, Button, Content, Kind, MEDIA, Platform, Unit};
@@ -17,6 +19,9 @@ pub(crate) fn platform() -> Platform {
         .native(&[Kind::Photo, Kind::Markup, Kind::Quote, Kind::Native])
         .buttons(25, Bound::new(80, Unit::Utf16))
         .links(25)
+        .edits()
+        // Discord shows the indicator for 10 seconds.
+        .typing_interval(Duration::from_secs(8))
         .files(&MEDIA, 10 << 20)
 }
 

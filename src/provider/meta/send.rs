@@ -1,5 +1,7 @@
 //! What a bot says, as the Graph API takes it.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use super::Surface;
@@ -19,11 +21,15 @@ const TITLE: Bound = Bound::new(24, Unit::Characters);
 /// And of what stands on a button.
 const BUTTON: Bound = Bound::new(20, Unit::Characters);
 
+/// WhatsApp shows a typing indicator for 25 seconds, and Messenger and Instagram for 20.
+const TYPING_INTERVAL: Duration = Duration::from_secs(15);
+
 impl Surface {
     /// What the platform takes.
     pub(crate) fn platform(self) -> Platform {
         match self {
             Self::WhatsApp => Platform::text_only("WhatsApp")
+                .typing_interval(TYPING_INTERVAL)
                 .text_max(4_096, Unit::Characters)
                 .caption_max(1_024, Unit::Characters)
                 .text_with_buttons_max(1_024, Unit::Characters)
@@ -51,6 +57,7 @@ impl Surface {
                 .files(&[Kind::Document], 100 << 20)
                 .files(&[Kind::Sticker], 500 << 10),
             Self::Messenger => Platform::text_only("Messenger")
+                .typing_interval(TYPING_INTERVAL)
                 .text_max(2_000, Unit::Characters)
                 .native(&[
                     Kind::Photo,
@@ -65,6 +72,7 @@ impl Surface {
                 .buttons(13, BUTTON)
                 .files(&MEDIA, 25 << 20),
             Self::Instagram => Platform::text_only("Instagram")
+                .typing_interval(TYPING_INTERVAL)
                 .text_max(1_000, Unit::Bytes)
                 .native(&[Kind::Photo, Kind::Video, Kind::Audio, Kind::Voice, Kind::Native])
                 .without_caption(&MEDIA)

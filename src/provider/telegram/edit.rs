@@ -12,8 +12,8 @@ use crate::provider::{Delivery, SendError, SentId};
 const SAME: &str = "message is not modified";
 
 impl Telegram {
-    /// Puts a text in a message's place. What is more than text is sent anew, after the message is taken away;
-    /// so is the text, where the message has become too old or had none.
+    /// Edits the text of a message, or deletes the message. Returns `None` for other content and for a message
+    /// that cannot be edited. The bot then sends a new message before it deletes the old one.
     pub(crate) async fn edit_message(
         &self,
         delivery: &Delivery,
@@ -44,7 +44,6 @@ impl Telegram {
                 Err(fault) => return Err(send_error(fault)),
             }
         }
-        self.take_away(&whose).await?;
         Ok(None)
     }
 

@@ -33,6 +33,7 @@ pub(crate) fn platform() -> Platform {
         .buttons(100, Bound::new(64, Unit::Characters))
         .links(100)
         .hears_replies()
+        .edits()
         .files(&[Kind::Photo], 10 << 20)
         .files(&[Kind::Sticker], 512 << 10)
         .files(&[Kind::Video, Kind::Audio, Kind::Voice, Kind::Document], 50 << 20)

@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 use super::Scope;
 use crate::bot::delivery::{files, gate, send};
 use crate::bot::error::ReplyError;
-use crate::bot::people::history::Speaker;
-use crate::content::{Content, Platform, fit};
+use crate::bot::people::history::{Note, Speaker};
+use crate::content::{Content, Part, Platform, fit};
 use crate::provider::{ContentBody, Provider, SendError, room};
 use crate::store::{Op, Outgoing};
 use crate::types::VALUE_BYTES_MAX;
@@ -44,9 +44,10 @@ impl Scope {
         content: Content,
         answered_by: Option<Option<String>>,
     ) -> Result<(), ReplyError> {
-        self.remember(Speaker::Bot, &content.to_text());
         let content = files::read(content).await?;
         let mut parts = fit(&content, platform)?;
+        Part::mark(&mut parts, &content, &id);
+        self.remember_reply(&content);
         if let (Some(asked), Some(last)) = (answered_by, parts.last_mut()) {
             last.awaits_reply = true;
             last.quote = last.quote.take().or(asked);
@@ -60,6 +61,14 @@ impl Scope {
         Ok(())
     }
 
+    fn remember_reply(&self, content: &Content) {
+        // The history already has the whole reply of a part that is redelivered.
+        if self.services.people.history > 0 && content.part.is_none() {
+            let note = Note::of_reply(content, self.services.store.now_ms());
+            note.append_to(&mut self.said.lock().remembered);
+        }
+    }
+
     async fn send_part(
         &self,
         (provider, platform): (&Arc<dyn Provider>, &Platform),
@@ -71,6 +80,7 @@ impl Scope {
         if body.len() > VALUE_BYTES_MAX {
             return Err(ReplyError::TooLarge { bytes: body.len(), max: VALUE_BYTES_MAX });
         }
+        self.typing.stop();
         let capabilities = provider.capabilities();
         let send = {
             let mut said = self.said.lock();
