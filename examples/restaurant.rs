@@ -129,7 +129,8 @@ fn restaurant(builder: BotBuilder, staff: Option<ChatKey>) -> BotBuilder {
     let staffed = move |command: &'static str| {
         let staff = in_staff.clone();
         Route::when(move |message| {
-            let said = message.text.split_whitespace().next();
+            // In a group, Telegram appends the bot's name: `/list@restaurant_bot`.
+            let said = message.text.split(|c: char| c == '@' || c.is_whitespace()).next();
             // A chat id is only unique within its channel: on another one, a visitor could choose the same id.
             let is_from = |staff: &ChatKey| {
                 staff.channel == message.chat.channel && staff.chat == message.chat.chat
@@ -198,7 +199,8 @@ mod tests {
         ann.taps(title).await.hears("What time?").await.says("19:00").await;
         ann.hears("How many guests?").await.says("40").await;
         ann.hears("We have tables for one to eight. How many guests?").await.says("4").await;
-        ann.hears("What is your name?").await.says("Ann").await;
+        ann.hears("What is your name?").await.taps_in(&asked, title).await;
+        ann.hears("This button is no longer active.").await.says("Ann").await;
         ann.hears("And your phone number?").await.says("+43 1").await;
         ann.hears(&format!("{title}, 19:00: Ann, 4 guests, +43 1. Is that right?")).await;
         ann.taps("Time").await.hears("What time?").await.taps("20:00").await;
@@ -206,7 +208,7 @@ mod tests {
         ann.says("yes").await;
         let booked = ann.hears_any().await;
         assert!(ann.content_of(&booked).media.is_some(), "the floor plan is attached");
-        staff.says(&format!("/list {id}")).await;
+        staff.says(&format!("/list@restaurant_bot {id}")).await;
         staff.hears(&format!("{title}, 20:00: Ann, 4 guests, +43 1")).await;
         ann.says("/list").await.hears_any().await;
         assert!(

@@ -39,6 +39,8 @@ mod bot {
     mod sends;
     mod sticky;
     mod suspend;
+    mod taps;
+    mod taps_on_platforms;
     mod telegram;
     mod transports;
     mod undisturbed;

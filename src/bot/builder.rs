@@ -1,5 +1,6 @@
 //! How a bot is put together; every fault is found here, at once, and none later.
 
+mod answers;
 mod checks;
 
 use std::collections::BTreeMap;
@@ -11,6 +12,7 @@ use tokio::sync::Semaphore;
 
 use super::Bot;
 use super::activity::Activity;
+use super::answers::AnswerOptions;
 use super::context::Ctx;
 use super::conversation::convo::Convo;
 use super::conversation::flow::{AnyFlow, Flow};
@@ -54,6 +56,7 @@ pub struct BotBuilder {
     coordination: Option<Coordination>,
     routes: Vec<(Route, Box<dyn AnyHandler>)>,
     hooks: Vec<Box<dyn AnyHook>>,
+    answers: AnswerOptions,
     flows: Vec<AnyFlow>,
     conversation_timeout: Option<Duration>,
     unload_after: Option<Duration>,
@@ -413,6 +416,7 @@ impl BotBuilder {
             routes,
             gate: self.access.map(Gate::new),
             hooks: self.hooks,
+            answers: self.answers,
             flows,
             conversation_timeout: self.conversation_timeout,
             say_on_failure: self.say_on_failure,

@@ -57,6 +57,11 @@ impl Ctx {
         self.changed = true;
     }
 
+    /// Replaces the message before any hook sees it. Each attempt repeats this, so it is not a change to store.
+    pub(crate) fn set_received(&mut self, message: Message) {
+        self.message = Arc::new(message);
+    }
+
     /// Whether a hook changed it.
     pub(crate) fn is_changed(&self) -> bool {
         self.changed

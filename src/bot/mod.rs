@@ -94,7 +94,9 @@
 //! idempotent, or pass [`Ctx::fence`] to the external system so that it can reject stale requests.
 
 pub(crate) mod activity;
+pub(crate) mod answers;
 pub(crate) mod builder;
+pub(crate) mod command;
 pub(crate) mod context;
 pub(crate) mod conversation;
 pub(crate) mod coordination;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use regex::Regex;
 
+use super::command::without_bot_name;
 use super::handler::AnyHandler;
 use crate::content::{Kind, Received, Word, word};
 use crate::types::Message;
@@ -17,7 +18,8 @@ use crate::types::Message;
 ///
 /// Exact matches of text and commands take priority. The remaining routes are tried in the order
 /// they were added, and [`Route::Any`] is tried last. During a conversation, messages go to the
-/// conversation unless they match a route marked [`anywhere`](Route::anywhere).
+/// conversation unless they match a route marked [`anywhere`](Route::anywhere). A tap on a button
+/// that no question showed always goes to the routes.
 ///
 /// ```
 /// use botmesh::content::Kind;
@@ -180,7 +182,11 @@ impl Route {
             Self::Command(name) => {
                 command(&message.text).is_some_and(|said| said.eq_ignore_ascii_case(name))
             }
-            Self::Regex(_) => regex.is_some_and(|regex| regex.is_match(&message.text)),
+            Self::Regex(_) => regex.is_some_and(|regex| {
+                regex.is_match(&message.text)
+                    || (message.text.starts_with('/')
+                        && regex.is_match(&without_bot_name(&message.text)))
+            }),
             Self::Kind(kind) => holds(message) == Some(*kind),
             Self::Choice(id) => message.choice().is_some_and(|choice| choice.id == *id),
             Self::FirstContact => is_first,
@@ -248,6 +254,20 @@ pub(crate) struct Routed {
     words: Vec<Word>,
 }
 
+impl Routed {
+    /// Returns `true` if the route selects a button by its id.
+    pub(crate) fn names_choice(&self) -> bool {
+        matches!(self.route.plain(), Route::Choice(_))
+    }
+
+    /// Returns `true` if the route could get this message.
+    pub(crate) fn matches(&self, message: &Message) -> bool {
+        *self.route.plain() == Route::Any
+            || word(&message.text).is_some_and(|said| said.closest(self.words.iter()).is_some())
+            || self.route.takes(message, self.regex.as_ref(), true)
+    }
+}
+
 /// A bot's routes.
 #[derive(Default)]
 pub(crate) struct Routes(Vec<Routed>);
@@ -294,9 +314,12 @@ impl Routes {
         is_first: bool,
     ) -> Option<&Routed> {
         let all = || self.0.iter().filter(|one| counts(&one.route));
-        all().find(|one| one.route.is_exact(&message.text)).or_else(|| {
+        let plain = without_bot_name(&message.text);
+        let is_exact =
+            |one: &&Routed| one.route.is_exact(&message.text) || one.route.is_exact(&plain);
+        all().find(is_exact).or_else(|| {
             // Once for all routes.
-            let said = word(&message.text);
+            let said = word(&plain);
             let said = said.and_then(|said| said.closest(all().flat_map(|one| &one.words)));
             all().find(|one| {
                 one.words.iter().any(|word| said == Some(word))

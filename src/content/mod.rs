@@ -25,10 +25,12 @@ mod markup;
 mod media;
 mod part;
 mod platform;
+pub(crate) mod positions;
 mod received;
 mod run;
 mod said;
 mod split;
+pub(crate) mod taps;
 mod words;
 
 pub use error::ContentError;

@@ -208,6 +208,10 @@ pub struct Platform {
     pub(crate) rows: (usize, Option<Bound>),
     /// How many choices it takes at all, in whichever form.
     pub(crate) choices: usize,
+    /// Whether each tap returns the id that was sent, and nothing else reads that id.
+    pub(crate) echoes_ids: bool,
+    /// If the user's app splits a long text, the least length of each part but the last, in UTF-16 units.
+    pub(crate) paste_part_min: Option<usize>,
     /// How many link buttons.
     pub(crate) links: usize,
     /// Whether buttons and a medium go into one message.
@@ -246,6 +250,8 @@ impl Platform {
             buttons: (0, None),
             rows: (0, None),
             choices: NUMBERED_MAX,
+            echoes_ids: false,
+            paste_part_min: None,
             links: 0,
             buttons_with_media: true,
             buttons_with_links: true,
@@ -366,6 +372,27 @@ impl Platform {
         self.native.push(Kind::List);
         self.rows = (max, Some(title));
         self.choices = self.buttons.0.max(max);
+        self
+    }
+
+    /// Declares that the provider treats button ids as opaque, and reports each tap with exactly
+    /// the id that it was given.
+    ///
+    /// The bot can then always tell a question's button from another button with the same title.
+    /// By default, a tap without a question's token is matched by its id or title.
+    #[must_use]
+    pub fn echoes_button_ids(mut self) -> Self {
+        self.echoes_ids = true;
+        self
+    }
+
+    /// Declares that the user's app sends a long text as several messages. Each message but the
+    /// last has at least `part_min` UTF-16 code units.
+    ///
+    /// The provider must set `at_ms` in each message's `extra` field to the time it was sent.
+    #[must_use]
+    pub fn splits_long_input(mut self, part_min: usize) -> Self {
+        self.paste_part_min = Some(part_min);
         self
     }
 

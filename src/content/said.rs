@@ -57,6 +57,9 @@ pub struct Content {
     /// numbered, not refused.
     #[serde(skip)]
     pub(crate) numbers_many: bool,
+    /// The token of the question that these choices belong to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) question: Option<String>,
     /// It asks for an answer.
     #[serde(skip)]
     pub(crate) is_question: bool,
@@ -395,6 +398,7 @@ impl Content {
             change,
             part,
             numbers_many: _,
+            question: _,
             is_question: _,
             awaits_reply,
         } = self;

@@ -121,6 +121,9 @@ impl FullReply {
             return Self { reply, more: Map::new() };
         };
         more.remove("text");
+        if let Some(token) = more.remove("question") {
+            add_token(&mut more, &token);
+        }
         reply.text = content.text;
         Self { reply, more }
     }
@@ -128,6 +131,23 @@ impl FullReply {
     pub(crate) fn from_entry(chat: &str, entry: &OutboxEntry) -> Self {
         let (_, _, content) = ContentBody::decode(&entry.body).into_parts();
         Self::new(Reply::from_entry(chat, entry), content)
+    }
+}
+
+/// Copies a question's token to each of its choices, so that a client can post a choice as it received it.
+fn add_token(content: &mut Map<String, Value>, token: &Value) {
+    let add = |choices: Option<&mut Value>| {
+        let choices = choices.and_then(Value::as_array_mut).into_iter().flatten();
+        for choice in choices.filter_map(Value::as_object_mut) {
+            if !choice.contains_key("url") {
+                choice.insert("question".to_owned(), token.clone());
+            }
+        }
+    };
+    add(content.get_mut("buttons"));
+    let sections = content.get_mut("list").and_then(|list| list.get_mut("sections"));
+    for section in sections.and_then(Value::as_array_mut).into_iter().flatten() {
+        add(section.get_mut("rows"));
     }
 }
 

@@ -59,6 +59,8 @@ struct Transcript {
     ids: HashSet<String>,
     // What each reply was, by its id.
     contents: BTreeMap<String, Content>,
+    // The token of each reply that is a question with choices, by the reply's id.
+    questions: BTreeMap<String, String>,
     // How many each user has listened to.
     listened: BTreeMap<ChatKey, usize>,
     resent: u64,
@@ -254,7 +256,7 @@ impl Provider for ScriptedProvider {
 }
 
 impl ScriptedProvider {
-    async fn hear(&self, delivery: &Delivery, content: Content) -> Result<SentId, SendError> {
+    async fn hear(&self, delivery: &Delivery, mut content: Content) -> Result<SentId, SendError> {
         // The sender is this provider's own.
         let _ = self.inner.stalled.subscribe().wait_for(|stalled| !stalled).await;
         let answer_lost = {
@@ -273,6 +275,9 @@ impl ScriptedProvider {
                 fence: delivery.fence.0,
                 turn_seq: delivery.turn_seq,
             });
+            if let Some(token) = content.question.take() {
+                transcript.questions.insert(delivery.id.clone(), token);
+            }
             transcript.contents.insert(delivery.id.clone(), content);
             std::mem::take(&mut transcript.answer_lost)
         };
@@ -327,15 +332,34 @@ impl ScriptedUser {
     ///
     /// Panics if there is no such choice, or if the bot does not accept the message.
     pub async fn taps(&self, title: &str) -> &Self {
-        let last = self.heard().last().map(|heard| self.content_of(heard)).unwrap_or_default();
-        let choices = last.choices();
+        let Some(last) = self.heard().pop() else {
+            panic!("{}: no button or row is titled {title:?}; no reply has arrived", self.chat)
+        };
+        self.taps_in(&last, title).await
+    }
+
+    /// Selects the button or list row with this title in `reply`, which can be an older reply or
+    /// one that another participant received.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there is no such choice, or if the bot does not accept the message.
+    pub async fn taps_in(&self, reply: &Heard, title: &str) -> &Self {
+        let content = self.content_of(reply);
+        let choices = content.choices();
         let Some((id, _)) = choices.iter().find(|choice| choice.1 == title) else {
             panic!(
                 "{}: no button or row is titled {title:?}; the choices are {choices:?}",
                 self.chat
             )
         };
-        self.sends(Received::Choice(Choice::new(*id, title)), title).await
+        let token = self.provider.inner.transcript.lock().questions.get(&reply.id).cloned();
+        let tap =
+            Message::text(format!("{}-{}", self.chat.chat, number()), self.chat.clone(), title)
+                .with_received(&Received::Choice(Choice::new(*id, title)))
+                .with_question(&token.unwrap_or_default());
+        self.deliver(tap).await;
+        self
     }
 
     /// Returns the full content of a reply, including media and buttons.

@@ -30,6 +30,11 @@ struct Plain {
     delay: Option<Duration>,
 }
 
+/// Wraps a store so that it reports no optional feature.
+pub(super) fn without_features(rows: impl Store) -> impl Store {
+    Plain { rows: Arc::new(rows), commits: Arc::default(), delay: None }
+}
+
 #[async_trait]
 impl Store for Plain {
     fn prefix(&self) -> &Prefix {

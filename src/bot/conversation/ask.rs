@@ -17,7 +17,8 @@ use super::convo::Convo;
 use super::core::Core;
 use super::yes_and_no;
 use crate::bot::error::ConvoError;
-use crate::content::{Button, Content, simplified};
+use crate::content::positions::whole_number;
+use crate::content::{Button, Content};
 use crate::types::Message;
 
 /// What becomes of an answer: a value, or the text to ask again with (`None` = the question).
@@ -65,6 +66,8 @@ pub struct Ask<'c, S, T = String> {
 /// A content takes 600 bytes, and each future that this passes through keeps room for it while the conversation waits.
 struct Question {
     content: Arc<Content>,
+    /// Whether it accepts only its choices.
+    closed: bool,
     attempts: Option<u32>,
     exhausted: Option<Box<Content>>,
 }
@@ -107,7 +110,8 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
             let value = read(&message).ok_or(None);
             Box::pin(std::future::ready(value))
         });
-        let question = Question { content: Arc::new(content), attempts: None, exhausted: None };
+        let question =
+            Question { content: Arc::new(content), closed: false, attempts: None, exhausted: None };
         Self { convo, question, read }
     }
 }
@@ -117,15 +121,7 @@ impl<'c, S> Ask<'c, S, String> {
     /// answers are still accepted; use [`Ask::choice`] to reject them.
     pub fn buttons<B: Into<Button>>(mut self, buttons: impl IntoIterator<Item = B>) -> Self {
         self.question.add_buttons(buttons);
-        let shown: Vec<(String, String)> = owned(&self.question.content);
-        let read = self.read;
-        let read: Reader<String> = Box::new(move |message| {
-            // A number that stands for a button is what stands on it.
-            let title = chosen(&shown, &message).map(|at| shown[at].1.clone());
-            let value = read(message);
-            Box::pin(async move { Ok(title.unwrap_or(value.await?)) })
-        });
-        Self { read, ..self }
+        self
     }
 
     /// Parses the answer as a `T`. If parsing fails, sends `otherwise` and waits for another
@@ -140,8 +136,9 @@ impl<'c, S> Ask<'c, S, String> {
 
     /// Offers a fixed set of choices and returns the value of the selected one.
     ///
-    /// The user can tap a button, or type a choice's number or title. Case, accents and surrounding
-    /// punctuation are ignored. Any other answer repeats the question.
+    /// The user can tap a button or type a choice's title. If the choices are shown as a numbered
+    /// list, the user can also type a position. Case, accents, and surrounding punctuation and
+    /// emoji are ignored. Any other answer, or an ambiguous one, repeats the question.
     #[doc(alias("select", "menu"))]
     pub fn choice<T, W, const N: usize>(self, choices: [(W, T); N]) -> Ask<'c, S, T>
     where
@@ -163,13 +160,14 @@ impl<'c, S> Ask<'c, S, String> {
         let (buttons, values): (Vec<Button>, Vec<T>) = choices
             .filter(|(one, _)| !one.title.trim().is_empty() && ids.insert(one.id.clone()))
             .unzip();
-        let shown = buttons.iter().map(|button| (button.id.clone(), button.title.clone()));
-        let shown: Vec<(String, String)> = shown.collect();
+        let ids: Vec<String> = buttons.iter().map(|button| button.id.clone()).collect();
         let Self { convo, mut question, read } = self;
         question.add_buttons(buttons);
+        question.closed = true;
         Arc::make_mut(&mut question.content).numbers_many = true;
         let read: Reader<T> = Box::new(move |message| {
-            let value = chosen(&shown, &message).map(|at| values[at].clone()).ok_or(None);
+            let at = message.choice().and_then(|one| ids.iter().position(|id| *id == one.id));
+            let value = at.map(|at| values[at].clone()).ok_or(None);
             let before = read(message);
             Box::pin(async move { before.await.and(value) })
         });
@@ -184,10 +182,12 @@ impl<'c, S> Ask<'c, S, String> {
         let shown = [(yes.id.clone(), true), (no.id.clone(), false)];
         let Self { convo, mut question, read } = self;
         question.add_buttons([yes, no]);
+        question.closed = true;
         let read: Reader<bool> = Box::new(move |message| {
             let tapped = message.choice();
             let tapped = tapped.and_then(|one| shown.iter().find(|(id, _)| *id == one.id));
-            let value = tapped.map(|(_, answer)| *answer).or_else(|| words.read(&message.text));
+            let value =
+                tapped.map(|(_, answer)| *answer).or_else(|| words.read(as_word(&message)?));
             let before = read(message);
             Box::pin(async move { before.await.and(value.ok_or(None)) })
         });
@@ -210,34 +210,19 @@ impl<'c, S> Ask<'c, S, String> {
         let others = others.into_iter().map(|(button, value)| (button.into(), Some(value)));
         let Ask { convo, question, read } = self.one_of([yes].into_iter().chain(others));
         let read: Reader<Option<T>> = Box::new(move |message| {
-            let yes = message.choice().is_none() && words.read(&message.text) == Some(true);
+            let yes = as_word(&message).and_then(|text| words.read(text)) == Some(true);
             let value = read(message);
-            Box::pin(async move { if yes { Ok(None) } else { value.await } })
+            Box::pin(
+                async move { value.await.or_else(|again| if yes { Ok(None) } else { Err(again) }) },
+            )
         });
         Ask { convo, question, read }
     }
 }
 
-fn owned(content: &Content) -> Vec<(String, String)> {
-    let choices = content.choices().into_iter();
-    choices.map(|(id, title)| (id.to_owned(), title.to_owned())).collect()
-}
-
-/// Which of these (id, title) a message means: by tap, word, or number.
-fn chosen(shown: &[(String, String)], message: &Message) -> Option<usize> {
-    if let Some(choice) = message.choice() {
-        // A button that a provider of the author's own made may have another id.
-        let titled = || shown.iter().position(|(_, title)| *title == choice.title);
-        return shown.iter().position(|(id, _)| *id == choice.id).or_else(titled);
-    }
-    let said = simplified(&message.text);
-    let at =
-        |is: &dyn Fn(&String) -> bool| shown.iter().position(|(id, title)| is(title) || is(id));
-    let word = at(&|word| *word == message.text).or_else(|| at(&|word| simplified(word) == said));
-    // Where a word is a number itself, a number is that word or none.
-    let numbers = shown.iter().any(|(_, title)| simplified(title).parse::<f64>().is_ok());
-    let number = || said.trim_end_matches('.').parse::<usize>().ok()?.checked_sub(1);
-    word.or_else(|| number().filter(|at| !numbers && *at < shown.len()))
+/// Returns the text unless it is a number. A position that the user saw has already become a tap.
+fn as_word(message: &Message) -> Option<&str> {
+    whole_number(&message.text).is_none().then_some(message.text.as_str())
 }
 
 impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
@@ -364,8 +349,14 @@ async fn asked<T: Send + 'static>(
     let mut question = core.begin_question();
     let mut said = asked.content.clone();
     loop {
+        let shown = core.show(question, &asked.content)?;
         core.ask(said).await?;
         let Some(message) = core.answer(question, within).await? else { return Ok(None) };
+        let Some(message) = shown.read(message, asked.closed) else {
+            // A tap on another message's button uses no attempt.
+            said = asked.content.clone();
+            continue;
+        };
         match read(message).await {
             Ok(value) => return Ok(Some(value)),
             Err(again) => said = asked.again(again),

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::core::{Core, FirstAnswer, MidStep, StepPosition, Wait};
 use super::flow::AnyFlow;
+use super::shown::Shown;
 use super::trail::Trail;
 use crate::bot::events::Interruption;
 use crate::store::{RowKey, Table};
@@ -63,6 +64,9 @@ pub(crate) struct Checkpoint {
     /// The visit at which the message of `ticket` came.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) came_at: Option<u32>,
+    /// The question that this visit asked last, as the user saw it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) shown: Option<Shown>,
     /// The way it came.
     #[serde(default, skip_serializing_if = "Trail::is_empty")]
     pub(crate) trail: Trail,
@@ -188,6 +192,7 @@ impl Checkpoint {
             ephemeral,
             stub,
             initial: writing.initial.cloned(),
+            shown: core.shown().filter(|_| stub.is_none()).map(Arc::unwrap_or_clone),
             came_at: writing.ticket.and(core.came_at()),
             trail: if stub.is_some() { Trail::default() } else { core.trail() },
         })

@@ -24,10 +24,12 @@ use serde_json::Value;
 use super::flow_id::Entering;
 use super::lent_turn::LentTurn;
 pub(crate) use super::position::{FirstAnswer, MidStep, StepPosition, Wait};
+use super::shown::Shown;
 use super::trail::{Passed, Trail};
 use crate::bot::error::ConvoError;
 use crate::clock::BootInstant;
 use crate::content::Content;
+use crate::content::taps::short_digest;
 use crate::coordinator::error::LostReason;
 use crate::types::Message;
 
@@ -108,9 +110,9 @@ struct Inner {
     switch: Option<Entering>,
     // A question gave up and nothing was done about it since.
     exhausted: bool,
-    // What was asked last, and what the last answer was to.
+    // What was asked last, and how the user saw it.
     question: Option<Arc<Content>>,
-    answered: Option<Arc<Content>>,
+    shown: Option<Arc<Shown>>,
     // Said in other chats in this step, since the message at work came.
     posts: u32,
     // The message at work, and the visit at which it came.
@@ -154,7 +156,7 @@ impl Core {
                 switch: None,
                 exhausted: false,
                 question: None,
-                answered: None,
+                shown: None,
                 posts: 0,
                 origin: String::new(),
                 came_at: None,
@@ -298,6 +300,7 @@ impl Core {
         let visit = inner.stand.visit + 1;
         inner.stand = StepPosition::entered(step, visit, state);
         inner.idle = None;
+        inner.shown = None;
         inner.posts = 0;
         match &inner.scope {
             Some(scope) => scope.step_started(),
@@ -335,12 +338,17 @@ impl Core {
         inner.exhausted = false;
         let number = inner.stand.questions;
         inner.stand.questions += 1;
+        // The first question may continue the one in the checkpoint.
+        inner.shown.take_if(|_| number > 0);
         let tries = inner.replay.filter(|_| number == 0).map_or(0, |replay| replay.tries);
         Question { number, tries }
     }
 
     /// Asks this, or asks it again.
-    pub(crate) fn ask(&self, question: Arc<Content>) -> BoxFuture<'_, Result<(), ConvoError>> {
+    pub(crate) fn ask(&self, mut question: Arc<Content>) -> BoxFuture<'_, Result<(), ConvoError>> {
+        if let Some(token) = self.shown().and_then(|shown| shown.token.clone()) {
+            Arc::make_mut(&mut question).question = Some(token);
+        }
         let said = Content { is_question: true, ..Content::clone(&question) };
         self.inner.lock().question = Some(question);
         self.say(said)
@@ -352,12 +360,38 @@ impl Core {
         inner.question.as_deref().filter(|_| inner.stand.waits.is_some()).cloned()
     }
 
-    /// Whether a message is a further picture of an album that has answered another question already.
-    pub(crate) fn is_rest_of_album(&self, message: &Message) -> bool {
-        let inner = self.inner.lock();
-        let album = |of: &Message| of.extra.get("album").filter(|id| !id.is_null()).cloned();
-        let same = |last: &Arc<Message>| album(last).is_some() && album(last) == album(message);
-        inner.heard.as_ref().is_some_and(same) && inner.question != inner.answered
+    /// Records how the user sees a question that is about to be asked or repeated.
+    ///
+    /// A repeated question keeps its token, or its lack of one, so that its earlier buttons stay valid.
+    pub(crate) fn show(
+        &self,
+        question: Question,
+        content: &Content,
+    ) -> Result<Arc<Shown>, ConvoError> {
+        let scope = self.scope()?;
+        let mut shown = scope.platform().map(|to| Shown::new(content, to)).unwrap_or_default();
+        let needs_token = shown.can_have_token() && scope.binds_taps();
+        let mut inner = self.inner.lock();
+        shown.token = match &inner.shown {
+            Some(sent) if inner.replay.is_some() && sent.is_known() => return Ok(sent.clone()),
+            Some(sent) if !sent.is_known() || sent.prompt == shown.prompt => sent.token.clone(),
+            // A step that runs again derives the same token, as it does the same reply ids.
+            _ => needs_token.then(|| {
+                let (step, visit, number) = (inner.stand.step, inner.stand.visit, question.number);
+                short_digest(&format!("{}/{step}.{visit}/{number}/{}", self.id, shown.prompt))
+            }),
+        };
+        Ok(inner.shown.insert(Arc::new(shown)).clone())
+    }
+
+    /// Returns the question that this visit of the step asked last.
+    pub(crate) fn shown(&self) -> Option<Arc<Shown>> {
+        self.inner.lock().shown.clone()
+    }
+
+    /// Declares that the step's first question is the one in the checkpoint.
+    pub(crate) fn restore_shown(&self, shown: Option<Shown>) {
+        self.inner.lock().shown = Some(Arc::new(shown.unwrap_or_default()));
     }
 
     /// A question gave up.
@@ -508,7 +542,6 @@ impl Inner {
         let (taken, first) = match given {
             Given::Message(message) => {
                 self.heard = Some(message.clone());
-                self.answered = self.question.clone();
                 let (sends, tries) = (self.stand.sends, question.tries);
                 (Some(message.clone()), FirstAnswer::Answered { message, sends, tries })
             }

@@ -15,8 +15,8 @@ use super::fingerprint;
 use super::flow_id::{FlowId, State};
 use super::script::{Dialogue, Script};
 use super::steps::{Next, Steps};
+use crate::bot::command::is_typed;
 use crate::bot::error::{Result, panic_text};
-use crate::content::is_same_word;
 
 /// A multi-step conversation. Register it with
 /// [`BotBuilder::flow`](crate::bot::builder::BotBuilder::flow).
@@ -72,7 +72,7 @@ impl FlowOptions {
 
     /// Whether somebody who says this wants to go back.
     pub(crate) fn goes_back(&self, said: &str) -> bool {
-        !self.stackful && self.back.iter().any(|word| is_same_word(word, said))
+        !self.stackful && self.back.iter().any(|word| is_typed(word, said))
     }
 }
 

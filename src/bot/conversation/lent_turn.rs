@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::bot::error::{ReplyError, Result};
 use crate::bot::user_state::Rows;
 use crate::clock::BootInstant;
-use crate::content::{Content, File};
+use crate::content::{Content, File, Platform};
 use crate::coordinator::LostReason;
 use crate::provider::FileError;
 use crate::types::{ChatKey, Message};
@@ -27,6 +27,12 @@ pub(crate) trait LentTurn: Rows {
 
     /// The chat.
     fn chat(&self) -> &ChatKey;
+
+    /// Returns the platform of the chat.
+    fn platform(&self) -> Option<&Platform>;
+
+    /// Returns `true` if a question's buttons may carry its token.
+    fn binds_taps(&self) -> bool;
 
     /// The time.
     fn now(&self) -> BootInstant;

@@ -18,6 +18,7 @@ pub(crate) mod flow_id;
 pub(crate) mod lent_turn;
 pub(crate) mod position;
 pub(crate) mod script;
+pub(crate) mod shown;
 pub(crate) mod steps;
 pub(crate) mod trail;
 pub(crate) mod yes_and_no;

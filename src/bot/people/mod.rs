@@ -43,3 +43,13 @@ pub(crate) fn taken_over(chat: &ChatKey) -> RowKey {
 pub(crate) fn first_contact(chat: &ChatKey) -> RowKey {
     RowKey::new(Table::Kv, format!("botmesh.contact/{}", name_of(chat)))
 }
+
+/// The row with a chat's latest albums, long answer and tap on an inactive button.
+pub(crate) fn recent_input(chat: &ChatKey) -> RowKey {
+    RowKey::new(Table::Kv, format!("botmesh.input/{}", name_of(chat)))
+}
+
+/// The row with the titles of a chat's latest buttons.
+pub(crate) fn button_titles(chat: &ChatKey) -> RowKey {
+    RowKey::new(Table::Kv, format!("botmesh.titles/{}", name_of(chat)))
+}

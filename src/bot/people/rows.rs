@@ -12,7 +12,7 @@ use crate::types::ChatKey;
 const PAGE: usize = 256;
 
 /// The rows of a chat that have one key, with what they are called.
-pub(super) fn rows(chat: &ChatKey) -> [(&'static str, RowKey); 7] {
+pub(super) fn rows(chat: &ChatKey) -> [(&'static str, RowKey); 9] {
     [
         ("user", RowKey::new(Table::User, user_key(chat))),
         ("conversation", checkpoint::row(chat)),
@@ -20,6 +20,8 @@ pub(super) fn rows(chat: &ChatKey) -> [(&'static str, RowKey); 7] {
         ("history", history::row(chat)),
         ("first_message", first_contact(chat)),
         ("with_a_person", taken_over(chat)),
+        ("recent_input", super::recent_input(chat)),
+        ("button_titles", super::button_titles(chat)),
         ("access", access::row(chat)),
     ]
 }

@@ -30,6 +30,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::answers::AnswerOptions;
 use super::conversation::flow::AnyFlow;
 use super::error::RuntimeError;
 use super::handover::Handover;
@@ -53,6 +54,7 @@ pub(crate) struct Runtime {
     pub(crate) gate: Option<Gate>,
     /// What sees every message first.
     pub(crate) hooks: Vec<Box<dyn AnyHook>>,
+    pub(crate) answers: AnswerOptions,
     pub(crate) flows: HashMap<&'static str, AnyFlow>,
     /// How long a question waits whose flow says nothing else.
     pub(crate) conversation_timeout: Option<Duration>,

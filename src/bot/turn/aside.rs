@@ -34,6 +34,11 @@ impl TurnRun {
         if let Some(entering) = ctx.take_entering() {
             return self.enter(entering, ctx).await;
         }
+        self.repeat_question(found, ctx).await
+    }
+
+    /// Repeats the open question. Its earlier buttons stay valid.
+    pub(super) async fn repeat_question(&self, found: OpenConversation, ctx: &mut Ctx) -> End {
         match found {
             OpenConversation::Memory(live) => {
                 if let Some(question) = live.core.question() {

@@ -115,6 +115,7 @@ impl TurnRun {
     /// Ends the turn with all it did, in one commit.
     async fn commit(&self, after: After, held: &mut Held) {
         let turn = self.scope.turn();
+        self.store_titles().await;
         let remembered = match self.remembered().await {
             Ok(remembered) => remembered,
             Err(error) => {

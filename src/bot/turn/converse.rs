@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::early_commit::Progress;
 use super::run_step::{Driven, drive};
 use super::state::{End, Fresh, OpenConversation, TurnRun};
+use crate::bot::command::is_typed;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::code::{BeginError, Ended, StartPoint};
 use crate::bot::conversation::core::{Core, Due, Given, Replay};
@@ -15,7 +16,7 @@ use crate::bot::conversation::flow::AnyFlow;
 use crate::bot::conversation::flow_id::Entering;
 use crate::bot::error::{BoxError, ConvoError, RuntimeError};
 use crate::bot::runtime::live_chats::{Held, Live};
-use crate::content::{Content, is_same_word};
+use crate::content::Content;
 
 /// A conversation under way, and the record of how far it is stored.
 struct Run {
@@ -43,9 +44,6 @@ impl TurnRun {
 
     /// Gives the message to the conversation that waits in memory.
     pub(crate) async fn answered(&self, live: Box<Live>, ctx: &Ctx) -> End {
-        if live.core.is_rest_of_album(&ctx.heard()) {
-            return End::Stopped(Some(live));
-        }
         if let Some(end) = self.cancelled(&live.flow, &live.core.id, ctx).await {
             self.let_go(live, ConvoError::Cancelled).await;
             return end;
@@ -72,7 +70,7 @@ impl TurnRun {
 
     /// Where the message is the flow's cancelling word, says so.
     pub(crate) async fn cancelled(&self, flow: &AnyFlow, id: &str, ctx: &Ctx) -> Option<End> {
-        let cancels = |word: &str| is_same_word(word, ctx.text());
+        let cancels = |word: &str| is_typed(word, ctx.text());
         let (_, reply) = flow.plan.cancel.iter().find(|(word, _)| cancels(word))?.clone();
         let id = format!("{}/{id}/cancel", self.scope.chat());
         // Who hears that it is over is not asked on.

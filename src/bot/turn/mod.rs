@@ -24,6 +24,9 @@
 //! | `give_on` | gives the message to a replica that knows the conversation |
 //! | `aside` | what is handled inside of a conversation without being its answer |
 //! | `people` | who may talk, who talks to a person, what is remembered |
+//! | `taps` | gives a tap to its question, to a route, or to nobody |
+//! | `fragments` | counts an album or a split text once |
+//! | `recent` | stores what `taps` and `fragments` need to know about earlier messages |
 //! | `converse` | feeds, cancels and switches conversations |
 //! | `run_step` | runs the author's code until it ends, waits or runs out of time |
 //! | `early_commit` | commits inside a long step |
@@ -33,12 +36,15 @@ pub(crate) mod aside;
 pub(crate) mod commit;
 pub(crate) mod converse;
 pub(crate) mod early_commit;
+mod fragments;
 pub(crate) mod give_on;
 pub(crate) mod people;
+mod recent;
 pub(crate) mod resume;
 pub(crate) mod run_step;
 pub(crate) mod scope;
 pub(crate) mod state;
+mod taps;
 
 use super::context::Ctx;
 use super::conversation::checkpoint;
@@ -49,11 +55,13 @@ use super::delivery::record;
 use super::error::{EnterError, RuntimeError};
 use super::hooks::Pass;
 use super::runtime::live_chats::{Held, Live};
+use crate::content::taps::ShownBy;
 use crate::store::Consistency;
 use crate::types::Message;
 use run_step::{Driven, drive};
 use scope::{Cause, Stored};
 use state::{End, Fresh, OpenConversation, TurnRun};
+use taps::find_route;
 
 impl TurnRun {
     pub(crate) async fn run(&self, held: &mut Held) {
@@ -75,6 +83,9 @@ impl TurnRun {
         };
         let mut ctx = Ctx::new(self.scope.clone(), self.runtime.services.clone());
         let Some(found) = self.for_here(found, &ctx, held).await else { return };
+        if let Some(tap) = self.tap() {
+            Box::pin(self.reveal(tap, &found, &mut ctx)).await;
+        }
         let end = match self.hooks(self.hooked(&found), &mut ctx).await {
             Ok(Pass::On) => {
                 self.remember_user(&ctx);
@@ -108,8 +119,18 @@ impl TurnRun {
                 return end;
             }
         }
+        if let Some(tap) = self.tap().filter(|tap| self.is_stray(tap, &found)) {
+            return Box::pin(self.stray_tap(tap, found, ctx, held)).await;
+        }
+        match self.is_fragment(&found, ctx).await {
+            Ok(false) => {}
+            Ok(true) => return End::Stopped(found.into_live()),
+            Err(error) => return self.failed_beside(found, error, held),
+        }
         let talks = matches!(found, OpenConversation::Memory(_) | OpenConversation::Stored(_));
-        match self.runtime.routes.find_anywhere(&ctx.heard()).filter(|_| talks) {
+        match find_route(ctx, |message| {
+            talks.then(|| self.runtime.routes.find_anywhere(message))?
+        }) {
             Some(routed) => Box::pin(self.aside(found, routed, ctx, held)).await,
             None => self.handle(found, ctx).await,
         }
@@ -216,11 +237,17 @@ impl TurnRun {
 
     /// Hands the message to the handler its route leads to.
     pub(crate) async fn route(&self, ctx: &mut Ctx) -> End {
+        if let Some(tap) = self.tap().filter(|tap| matches!(tap.shown_by, ShownBy::Question(_))) {
+            // Its question is no longer open.
+            let notified = Box::pin(self.notify_inactive(&tap, ctx)).await;
+            return notified.map_or_else(End::Failed, |()| End::Over);
+        }
         let is_first = match self.is_first_contact().await {
             Ok(is_first) => is_first,
             Err(error) => return End::Failed(error),
         };
-        let Some(routed) = self.runtime.routes.find(&ctx.heard(), is_first) else {
+        let Some(routed) = find_route(ctx, |message| self.runtime.routes.find(message, is_first))
+        else {
             tracing::debug!(chat = %self.scope.chat(), "no route matches the message");
             return End::Over;
         };
@@ -271,10 +298,12 @@ impl TurnRun {
             let error = RuntimeError::Send { chat: self.chat(), id, source };
             self.runtime.events.error(Some(self.chat()), error);
         }
+        self.store_titles().await;
         match self.remembered().await {
             Ok(remembered) => {
                 let said = self.scope.sends(self.scope.take_said());
-                self.end_with(said.chain(remembered).collect()).await;
+                self.end_with(said.chain(remembered).chain(self.scope.take_writes()).collect())
+                    .await;
             }
             Err(error) => self.failed(error).await,
         }

@@ -62,9 +62,13 @@ impl TurnRun {
 
     /// A conversation that waited runs its step from the beginning, and so asks its question again.
     pub(crate) async fn ask_again(&self, checkpoint: Checkpoint, ctx: &mut Ctx) -> End {
+        let is_first_question = checkpoint.waits.is_some_and(|waits| waits.question == 0);
         let checkpoint = checkpoint.at_its_start();
         match self.revive(&checkpoint, ctx) {
             Ok((live, resumed)) => {
+                if is_first_question {
+                    live.core.restore_shown(checkpoint.shown.clone());
+                }
                 self.handover(&checkpoint.flow, resumed.outcome);
                 self.converse(live, Vec::new(), true, ctx.is_changed()).await
             }
@@ -107,6 +111,9 @@ impl TurnRun {
         let live = self.live(flow, fresh, resumed.replay, from, checkpoint.initial.clone());
         match live {
             Ok(live) => {
+                if resumed.replay.is_some() {
+                    live.core.restore_shown(checkpoint.shown.clone());
+                }
                 if self.is_its(checkpoint) {
                     live.core.has_come_at(checkpoint.came_at);
                 }
@@ -166,7 +173,15 @@ impl TurnRun {
                     }
                     Some(message) if checkpoint.ticket.is_none() => {
                         let kept = Given::Message(message.clone().into());
-                        answered(this, sends, tries, vec![kept, here], stored)
+                        // The next question has not been shown, so a tap cannot be for it.
+                        let next = ctx.message().choice().is_none().then_some(here);
+                        answered(
+                            this,
+                            sends,
+                            tries,
+                            [kept].into_iter().chain(next).collect(),
+                            stored,
+                        )
                     }
                     _ => answered(another, sends, tries, vec![here], None),
                 }

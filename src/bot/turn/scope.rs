@@ -7,6 +7,7 @@
 //! write that says how far it is: who hears a question has its answer taken for that question, also
 //! where the replica dies right after asking.
 
+mod buttons;
 mod reply;
 mod typing;
 
@@ -28,7 +29,7 @@ use crate::bot::people::history::{Note, Speaker};
 use crate::bot::runtime::services::{Phase, Services};
 use crate::bot::user_state::Rows;
 use crate::clock::BootInstant;
-use crate::content::{Content, File};
+use crate::content::{Content, File, Platform};
 use crate::coordinator::Turn;
 use crate::coordinator::error::LostReason;
 use crate::provider::{FileError, Gesture, Provider, SendError, room};
@@ -86,6 +87,8 @@ struct Said {
     step_started: BootInstant,
     /// For the chat's history.
     remembered: Vec<Note>,
+    /// The id and title of each button that was sent.
+    titles: Vec<(String, String)>,
     /// What is written with the turn's end.
     writes: Vec<Op>,
 }
@@ -107,7 +110,8 @@ impl Scope {
         let step_started = services.clock.now();
         let count = turn.said_before();
         let (pending, remembered, writes) = (VecDeque::new(), Vec::new(), Vec::new());
-        let said = Said { pending, count, steps: 0, step_started, remembered, writes };
+        let said =
+            Said { pending, count, steps: 0, step_started, remembered, titles: Vec::new(), writes };
         let said = Mutex::new(said);
         let (stored, told) = (Mutex::new(Stored::Known(None)), AtomicBool::new(false));
         let holding = AtomicBool::new(services.durable);
@@ -454,6 +458,14 @@ impl LentTurn for Scope {
 
     fn chat(&self) -> &ChatKey {
         Self::chat(self)
+    }
+
+    fn platform(&self) -> Option<&Platform> {
+        Self::platform(self)
+    }
+
+    fn binds_taps(&self) -> bool {
+        Self::binds_taps(self)
     }
 
     fn now(&self) -> BootInstant {

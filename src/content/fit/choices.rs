@@ -1,6 +1,7 @@
 //! Shows choices and links as buttons, as a list or as text, depending on the platform's limits.
 
 use super::Fitting;
+use crate::content::positions::numbering_is_ambiguous;
 use crate::content::{Bound, Button, List, Row, Run, Section};
 
 /// What opens a list that was made of buttons: no word, which would be in one language.
@@ -66,12 +67,15 @@ impl Fitting<'_> {
 
     /// Numbered as [`Content::choices`] has them.
     fn numbered(&mut self) {
+        let titles: Vec<&str> = self.content.choices().iter().map(|choice| choice.1).collect();
+        let bullets = numbering_is_ambiguous(&titles);
+        let mark = |n: usize| if bullets { "•".to_owned() } else { format!("{n}.") };
         let mut lines = Vec::new();
         let (links, buttons): (Vec<_>, Vec<_>) =
             self.content.buttons.drain(..).partition(|button| button.url.is_some());
         self.content.buttons = links;
         for (n, button) in (1..).zip(&buttons) {
-            lines.push(format!("{n}. {}", button.title));
+            lines.push(format!("{} {}", mark(n), button.title));
         }
         let mut number = buttons.len();
         for section in self.content.list.take().into_iter().flat_map(|list| list.sections) {
@@ -81,7 +85,7 @@ impl Fitting<'_> {
             for row in section.rows {
                 number += 1;
                 let more = row.description.map(|text| format!(" – {text}")).unwrap_or_default();
-                lines.push(format!("{number}. {}{more}", row.title));
+                lines.push(format!("{} {}{more}", mark(number), row.title));
             }
         }
         self.below.push(Run::plain(lines.join("\n")));

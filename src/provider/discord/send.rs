@@ -15,6 +15,7 @@ const BESIDE: usize = 5;
 /// unfolds by itself.
 pub(crate) fn platform() -> Platform {
     Platform::text_only("Discord")
+        .echoes_button_ids()
         .text_max(2_000, Unit::Utf16)
         .native(&[Kind::Photo, Kind::Markup, Kind::Quote, Kind::Native])
         .buttons(25, Bound::new(80, Unit::Utf16))

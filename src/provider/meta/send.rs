@@ -30,6 +30,7 @@ impl Surface {
         match self {
             Self::WhatsApp => Platform::text_only("WhatsApp")
                 .typing_interval(TYPING_INTERVAL)
+                .echoes_button_ids()
                 .text_max(4_096, Unit::Characters)
                 .caption_max(1_024, Unit::Characters)
                 .text_with_buttons_max(1_024, Unit::Characters)
@@ -58,6 +59,7 @@ impl Surface {
                 .files(&[Kind::Sticker], 500 << 10),
             Self::Messenger => Platform::text_only("Messenger")
                 .typing_interval(TYPING_INTERVAL)
+                .echoes_button_ids()
                 .text_max(2_000, Unit::Characters)
                 .native(&[
                     Kind::Photo,
@@ -73,6 +75,7 @@ impl Surface {
                 .files(&MEDIA, 25 << 20),
             Self::Instagram => Platform::text_only("Instagram")
                 .typing_interval(TYPING_INTERVAL)
+                .echoes_button_ids()
                 .text_max(1_000, Unit::Bytes)
                 .native(&[Kind::Photo, Kind::Video, Kind::Audio, Kind::Voice, Kind::Native])
                 .without_caption(&MEDIA)

@@ -26,6 +26,9 @@ pub(crate) fn platform() -> Platform {
         Kind::Native,
     ];
     Platform::text_only("Telegram")
+        .echoes_button_ids()
+        // The apps split at a paragraph or line break, which can be as early as half the limit.
+        .splits_long_input(2_048)
         .text_max(4_096, Unit::Utf16)
         .caption_max(1_024, Unit::Utf16)
         .native(&media)

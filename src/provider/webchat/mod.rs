@@ -60,7 +60,7 @@ impl Provider for Webchat {
     }
 
     fn platform(&self) -> Platform {
-        Platform::program("the chat page")
+        Platform::program("the chat page").echoes_button_ids()
     }
 
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {

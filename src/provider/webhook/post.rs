@@ -36,7 +36,7 @@ struct FullPost {
     #[serde(default)]
     lang: Option<String>,
     #[serde(default)]
-    choice: Option<Choice>,
+    choice: Option<PostedChoice>,
     #[serde(default)]
     media: Option<Media>,
     #[serde(default)]
@@ -45,9 +45,19 @@ struct FullPost {
     contact: Option<Contact>,
 }
 
+/// A tapped button, with its question's token if the client returns it.
+#[derive(Deserialize)]
+struct PostedChoice {
+    id: String,
+    #[serde(default)]
+    title: String,
+    #[serde(default)]
+    question: Option<String>,
+}
+
 impl FullPost {
     fn received(&mut self) -> Received {
-        let choice = self.choice.take().map(Received::Choice);
+        let choice = self.choice.take().map(|one| Received::Choice(Choice::new(one.id, one.title)));
         let file = self.media.take().and_then(|media| {
             let mut file = File::new(media.kind, media.url.or(media.id)?);
             file.name = media.name;
@@ -136,6 +146,7 @@ pub(crate) async fn take_post_if(
         Ok(posted) => posted,
         Err(response) => return response,
     };
+    let question = posted.choice.as_mut().and_then(|choice| choice.question.take());
     let received = posted.received();
     let mut chat = ChatKey::new(channel, posted.chat);
     chat.participant = posted.participant;
@@ -144,7 +155,10 @@ pub(crate) async fn take_post_if(
     }
     let mut message = Message::text(posted.id, chat, posted.text);
     message.lang = posted.lang;
-    let message = message.with_received(&received);
+    let mut message = message.with_received(&received);
+    if let Some(token) = question.filter(|token| !token.is_empty()) {
+        message = message.with_question(&token);
+    }
     match link.deliver(vec![message]).await {
         Ok(delivered) => {
             let duplicate = delivered.first().is_some_and(|delivered| delivered.duplicate);

@@ -48,6 +48,7 @@ impl Scope {
         let mut parts = fit(&content, platform)?;
         Part::mark(&mut parts, &content, &id);
         self.remember_reply(&content);
+        self.bind_buttons(&content, &mut parts, platform);
         if let (Some(asked), Some(last)) = (answered_by, parts.last_mut()) {
             last.awaits_reply = true;
             last.quote = last.quote.take().or(asked);

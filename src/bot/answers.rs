@@ -1,0 +1,46 @@
+//! Options for input that is not a new answer: taps on inactive buttons, and the later items of an album.
+
+/// The options as set on the builder.
+#[derive(Debug, Default)]
+pub(crate) struct AnswerOptions {
+    /// Replaces the built-in notice about an inactive button.
+    pub(crate) inactive_button_message: Option<String>,
+    /// Whether routes receive every item of an album.
+    pub(crate) routes_album_items: bool,
+}
+
+/// The language, the notice in a private chat, and the notice in a group chat. English comes first.
+const NOTICES: [(&str, &str, &str); 11] = [
+    ("en", "This button is no longer active.", "This button has expired or is for someone else."),
+    (
+        "de",
+        "Diese Schaltfläche ist nicht mehr aktiv.",
+        "Diese Schaltfläche ist abgelaufen oder für jemand anderen.",
+    ),
+    ("es", "Este botón ya no está activo.", "Este botón ha caducado o es para otra persona."),
+    ("fr", "Ce bouton n'est plus actif.", "Ce bouton a expiré ou est destiné à quelqu'un d'autre."),
+    (
+        "it",
+        "Questo pulsante non è più attivo.",
+        "Questo pulsante è scaduto o è per un'altra persona.",
+    ),
+    ("nl", "Deze knop is niet meer actief.", "Deze knop is verlopen of is voor iemand anders."),
+    ("pl", "Ten przycisk nie jest już aktywny.", "Ten przycisk wygasł lub jest dla kogoś innego."),
+    ("pt", "Este botão já não está ativo.", "Este botão expirou ou é para outra pessoa."),
+    ("ru", "Эта кнопка больше не активна.", "Эта кнопка устарела или предназначена не вам."),
+    ("tr", "Bu düğme artık etkin değil.", "Bu düğmenin süresi dolmuş veya başkası için."),
+    ("uk", "Ця кнопка більше не активна.", "Ця кнопка застаріла або призначена не вам."),
+];
+
+impl AnswerOptions {
+    /// Returns the notice for a tap on an inactive button, or `None` if the author turned it off.
+    pub(crate) fn inactive_notice(&self, lang: Option<&str>, in_group: bool) -> Option<&str> {
+        if let Some(custom) = &self.inactive_button_message {
+            return Some(custom.as_str()).filter(|text| !text.trim().is_empty());
+        }
+        let language = lang.and_then(|tag| tag.split(['-', '_']).next()).unwrap_or_default();
+        let found = NOTICES.iter().find(|notice| notice.0.eq_ignore_ascii_case(language));
+        let (_, private, group) = *found.unwrap_or(&NOTICES[0]);
+        Some(if in_group { group } else { private })
+    }
+}

@@ -1,0 +1,24 @@
+//! The builder's methods for inactive buttons and albums.
+
+use super::BotBuilder;
+
+impl BotBuilder {
+    /// Sets the message that a user receives after tapping a button of a question that is no longer open.
+    ///
+    /// Defaults to "This button is no longer active." in the user's language. An empty text turns
+    /// the message off.
+    #[doc(alias("stale", "expired"))]
+    pub fn inactive_button_message(mut self, text: impl Into<String>) -> Self {
+        self.answers.inactive_button_message = Some(text.into());
+        self
+    }
+
+    /// Passes every item of an album to the routes, for example to save each image.
+    ///
+    /// By default, an album counts as one message and only its first item reaches a route.
+    #[doc(alias = "media_group")]
+    pub fn route_album_items(mut self) -> Self {
+        self.answers.routes_album_items = true;
+        self
+    }
+}

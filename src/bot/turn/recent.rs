@@ -1,0 +1,113 @@
+//! Short-lived records about a chat that outlast a conversation: its latest input and the titles of its buttons.
+//!
+//! Both rows are written with the commit that ends a turn, so they cost no log entry of their own and
+//! another replica finds them.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::state::TurnRun;
+use crate::bot::error::RuntimeError;
+use crate::bot::people::{button_titles, recent_input};
+use crate::store::{Authority, Consistency, Expect, Op, RowKey};
+
+/// How long the latest input is retained. Telegram holds undelivered updates for as long.
+const INPUT_TTL_MS: u64 = 24 * 3_600_000;
+/// How long the titles of a chat's buttons are retained after their last change.
+const TITLES_TTL_MS: u64 = 30 * 24 * 3_600_000;
+/// The most titles that are retained for a chat.
+const TITLES_MAX: usize = 200;
+
+/// The input that a later message may repeat or continue.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct RecentInput {
+    /// The latest albums, oldest first.
+    pub(super) albums: Vec<Album>,
+    /// When the user sent an answer that was long enough to be the start of a split text.
+    pub(super) paste_at_ms: Option<u64>,
+    /// The last inactive button that the user was notified about, and when.
+    pub(super) notified: Option<(String, u64)>,
+}
+
+/// An album whose first item was handled.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Album {
+    pub(super) id: String,
+    /// The digest of the question that received the first item, or `None` if a route did.
+    pub(super) prompt: Option<String>,
+}
+
+impl TurnRun {
+    pub(super) async fn recent_input(&self) -> Result<RecentInput, RuntimeError> {
+        self.read_record(&recent_input(self.scope.chat())).await
+    }
+
+    pub(super) async fn store_recent_input(&self, input: &RecentInput) {
+        self.write_record(recent_input(self.scope.chat()), input, INPUT_TTL_MS).await;
+    }
+
+    /// Returns the ids and titles of the chat's latest buttons whose id is not their title.
+    pub(super) async fn sent_titles(&self) -> Result<Vec<(String, String)>, RuntimeError> {
+        self.read_record(&button_titles(self.scope.chat())).await
+    }
+
+    /// Stores the titles of the buttons that this turn has sent, for taps that arrive without a title.
+    pub(super) async fn store_titles(&self) {
+        let sent = self.scope.take_titles();
+        if !sent.is_empty() {
+            Box::pin(self.add_titles(sent)).await;
+        }
+    }
+
+    async fn add_titles(&self, sent: Vec<(String, String)>) {
+        let stored = match self.sent_titles().await {
+            Ok(stored) => stored,
+            Err(error) => return self.runtime.events.error(Some(self.chat()), error),
+        };
+        let mut titles = stored.clone();
+        for (id, title) in sent {
+            if titles.iter().any(|known| known.0 == id && known.1 == title) {
+                continue;
+            }
+            titles.retain(|known| known.0 != id);
+            if id != title {
+                titles.push((id, title));
+            }
+            if titles.len() > TITLES_MAX {
+                titles.remove(0);
+            }
+        }
+        if titles != stored {
+            self.write_record(button_titles(self.scope.chat()), &titles, TITLES_TTL_MS).await;
+        }
+    }
+
+    async fn read_record<T: DeserializeOwned + Default>(
+        &self,
+        row: &RowKey,
+    ) -> Result<T, RuntimeError> {
+        let how = if self.runtime.fenced_store {
+            Consistency::Under(self.scope.turn())
+        } else {
+            Consistency::Linearizable
+        };
+        let found = self.runtime.store.read(row, how).await;
+        let found = found.map_err(|source| RuntimeError::Store { chat: self.chat(), source })?;
+        Ok(found.and_then(|row| serde_json::from_slice(&row.value).ok()).unwrap_or_default())
+    }
+
+    async fn write_record(&self, row: RowKey, value: &(impl Serialize + Sync), ttl_ms: u64) {
+        // Strings and numbers always serialize.
+        let value = serde_json::to_vec(value).unwrap_or_default();
+        let put = Op::Put { row, value, expect: Expect::Any, ttl_ms: Some(ttl_ms) };
+        if self.runtime.fenced_store {
+            return self.scope.write_at_end(put);
+        }
+        // This store cannot commit several operations at once.
+        if let Err(source) = self.runtime.store.commit(Authority::Nobody, vec![put]).await {
+            let error = RuntimeError::Commit { chat: self.chat(), source };
+            self.runtime.events.error(Some(self.chat()), error);
+        }
+    }
+}
