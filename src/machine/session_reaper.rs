@@ -14,7 +14,8 @@
 //! * A command cannot tell the end of a session in slices from one in one apply, nor can anybody but by
 //!   when those who waited are granted: it finds its queue and its outbox settled, and the head of a
 //!   queue is settled before it is granted. What is read passes over what the dead own; counts of
-//!   tickets, and how many are ahead of one, go down as they go.
+//!   tickets, and how many are ahead of one, go down as they go. A message of a channel with an
+//!   owner goes to the replica that owns the channel at the time of its slice.
 //! * Nothing is ever given to a session that has ended.
 //! * A group does so from [`LEVEL_SLICES`] on: programs that do not know it would apply another end.
 

@@ -13,6 +13,7 @@ mod model_writes;
 mod processes;
 mod rekey;
 mod session_reaper;
+mod session_slices;
 mod stored;
 mod transcript;
 mod turns;
