@@ -123,9 +123,11 @@ async fn b1_e2_g1_k6_the_group_keeps_its_word_whatever_fails() {
         tokio::time::sleep(fault.calm).await;
         let (at, doubled) = (began.elapsed(), load.doubled());
         println!("{at:>8.1?}  {fault:?}");
-        let took = nemesis.strike(&fault).await;
+        nemesis.strike(&fault).await;
+        // Users must be answered while a node is still catching up.
+        let answered = load.all_are_answered(Instant::now() + ANSWERED_AGAIN);
+        let (took, ()) = tokio::join!(nemesis.recover(), answered);
         println!("{:>8.1?}  all serve again after {took:.2?}", began.elapsed());
-        load.all_are_answered(Instant::now() - took + ANSWERED_AGAIN).await;
         // No process died, so nothing was in doubt.
         let strict = fault.kind == Kind::PlatformFails;
         assert!(!strict || load.doubled() == doubled, "what the platform refused came twice");

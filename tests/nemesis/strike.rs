@@ -127,9 +127,8 @@ impl Nemesis {
         (nemesis, impossible)
     }
 
-    /// Does what the fault says, undoes it, and waits until the group serves again. How long that
-    /// took after it was undone.
-    pub(crate) async fn strike(&mut self, fault: &Fault) -> Duration {
+    /// Injects the fault and undoes it.
+    pub(crate) async fn strike(&mut self, fault: &Fault) {
         let Fault { kind, node, other, lasts, .. } = *fault;
         let (next, after) = ((node + 1 + other) % 3, (node + 2 - other) % 3);
         match kind {
@@ -231,6 +230,10 @@ impl Nemesis {
             Kind::ThrottledJoin => self.throttled_join(node, lasts).await,
             Kind::BackupAndRestore => self.back_up_and_restore(node).await,
         }
+    }
+
+    /// Waits until the cluster has recovered from a fault, and returns how long that took.
+    pub(crate) async fn recover(&mut self) -> Duration {
         let undone = Instant::now();
         self.all_serve().await;
         undone.elapsed()
