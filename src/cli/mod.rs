@@ -31,6 +31,7 @@ pub(crate) mod failure;
 pub(crate) mod frame;
 pub(crate) mod health;
 pub(crate) mod help;
+pub(crate) mod log_limit;
 pub(crate) mod node_args;
 pub(crate) mod node_bot;
 pub(crate) mod nodes;
@@ -220,7 +221,7 @@ fn start_log(settings: &Settings) {
     // Only a second call in one process fails, and then the first one's stays.
     let _ = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(|| log_limit::Truncating(std::io::stderr()))
         .with_ansi(false)
         .finish()
         .with(is_default.then(crate::raft::log_filter::LastingFailures::default))
