@@ -257,7 +257,15 @@ async fn l6_a_group_with_chats_is_measured_as_it_is_copied_restarted_and_joined(
     let size = ["size", "--chats", "1100", "--replies", "6", "--seconds", "1"];
     let made = Made::make("l6_size", &size).unwrap();
     made.is_well(1);
-    for figure in ["rss_filled", "rss_restarted", "restart", "snapshot", "join", "restore"] {
+    for figure in [
+        "rss_filled",
+        "rss_with_long_chats",
+        "rss_restarted",
+        "restart",
+        "snapshot",
+        "join",
+        "restore",
+    ] {
         assert_eq!(made.samples(figure), 1);
     }
     let mib = made.document["figures"]["backup_file"]["p50"].as_f64().unwrap();

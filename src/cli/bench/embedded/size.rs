@@ -3,6 +3,7 @@
 //! Each chat says one word through a webhook's provider and gets one answer, or `--replies`, which stay listed. Then a follower
 //! in a process of its own does what operators ask of a node, and the clock and the kernel say what it took.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,6 +28,8 @@ use crate::types::{ChatKey, Message, Prefix};
 
 /// Replies that one delivery of messages causes.
 const AT_ONCE: u32 = 250;
+/// Replies in each of the long chats, which are added last.
+const MANY_REPLIES: u32 = 200;
 /// Deliveries that are not handled yet.
 const IN_FLIGHT: u32 = 4;
 /// How long the bot may take for those.
@@ -60,9 +63,9 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &SizeArgs) -> Result<Re
     idle(&cluster, "empty", &[], seconds, &mut report).await?;
     idle(&cluster, "empty_with_console", &CONSOLE, seconds, &mut report).await?;
 
-    let room = Arc::new(Semaphore::new((IN_FLIGHT * AT_ONCE.div_ceil(replies)) as usize));
-    let bot = start_bot(&cluster, args, room.clone()).await?;
-    report.add("fill", "s", timed("filling the chats", fill(&bot, &room, args)).await?);
+    let (bot, room) = start_bot(&cluster, args, replies).await?;
+    let filling = fill(&bot, &room, 0..chats, replies);
+    report.add("fill", "s", timed("filling the chats", filling).await?);
     with_progress(|| "writing the state to disk".to_owned(), cluster.saved()).await;
     report.add("rss_with_bot", "MiB", vec![process::resident_mib(std::process::id())?]);
     report.add("conversations_in_memory", "1", vec![bot.chats_in_memory() as f64]);
@@ -89,6 +92,14 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &SizeArgs) -> Result<Re
         timed("a snapshot", client.change("/cluster/snapshot", json!({}))).await?,
     );
     report.add("join", "s", timed("a join", cluster.add()).await?);
+
+    // Compare with `rss_filled`: these chats add twice as many replies as there were chats.
+    let (bot, room) = start_bot(&cluster, args, MANY_REPLIES).await?;
+    let long_chats = chats..chats.saturating_add(chats.div_ceil(100));
+    timed("filling the long chats", fill(&bot, &room, long_chats, MANY_REPLIES)).await?;
+    with_progress(|| "writing the state to disk".to_owned(), cluster.saved()).await;
+    bot.stop().await?;
+    idle(&cluster, "with_long_chats", &[], seconds, &mut report).await?;
 
     cluster.stop().await;
     // The node is never started, so nobody dials its address.
@@ -155,15 +166,16 @@ async fn read_back(cluster: &Cluster, args: &SizeArgs, report: &mut Report) -> R
     Ok(())
 }
 
-/// A bot on the node of this process. It adds a permit to `handled` for each message.
+/// Starts a bot on the node of this process. It adds a permit to the semaphore for each message.
 async fn start_bot(
     cluster: &Cluster,
     args: &SizeArgs,
-    handled: Arc<Semaphore>,
-) -> Result<Bot, Fault> {
+    replies: u32,
+) -> Result<(Bot, Arc<Semaphore>), Fault> {
+    let room = Arc::new(Semaphore::new((IN_FLIGHT * AT_ONCE.div_ceil(replies)) as usize));
     let store = GroupStore::new(cluster.group(), Prefix::new("size")?);
     let coordination = Coordination::new(store.coordinator(CoordinatorOptions::default()));
-    let (converses, replies) = (args.conversations, args.replies);
+    let (converses, handled) = (args.conversations, room.clone());
     let mut bot = Bot::builder().flow(Flow::new(ORDER, order).persistent());
     bot = bot.on(Route::Any, async move |ctx: &mut Ctx| {
         for _ in 1..replies {
@@ -182,14 +194,14 @@ async fn start_bot(
     let bot = bot.provider(WebhookProvider::new("web")).store(store).coordination(coordination);
     let bot = bot.build().await?;
     bot.start().await?;
-    Ok(bot)
+    Ok((bot, room))
 }
 
-async fn fill(bot: &Bot, room: &Semaphore, args: &SizeArgs) -> Result<(), Fault> {
-    let (chats, at_once) = (args.chats, AT_ONCE.div_ceil(args.replies));
+async fn fill(bot: &Bot, room: &Semaphore, chats: Range<u32>, replies: u32) -> Result<(), Fault> {
+    let at_once = AT_ONCE.div_ceil(replies);
     let message = |n| Message::text(format!("m-{n}"), chat(n), "hello");
-    for first in (0..chats).step_by(at_once as usize) {
-        let count = at_once.min(chats - first);
+    for first in chats.clone().step_by(at_once as usize) {
+        let count = at_once.min(chats.end - first);
         timeout(PATIENCE, room.acquire_many(count)).await??.forget();
         bot.link().deliver((first..first + count).map(message).collect()).await?;
     }
