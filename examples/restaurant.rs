@@ -69,7 +69,7 @@ async fn book(c: &mut Convo<Booking>) -> Result<Next<At>> {
     .await?;
     let begins = SystemTime::from(booking.day.at(booking.hour, 0, 0, 0).in_tz(ZONE)?.timestamp());
     let text = format!("See you at {}:00, {}!", booking.hour, booking.name);
-    c.remind(&format!("visit {chat}"), begins - Duration::from_secs(3 * 3_600), text).await?;
+    c.remind("visit", begins - Duration::from_secs(3 * 3_600), text).await?;
     let plan = Content::photo(include_bytes!("plan.png")).file_name("plan.png");
     c.say(plan.caption("Booked. The green table is yours.")).await?;
     c.end()

@@ -7,6 +7,8 @@
 
 #[path = "architecture/circles.rs"]
 mod circles;
+#[path = "architecture/row_kinds.rs"]
+mod row_kinds;
 #[path = "architecture/wording.rs"]
 mod wording;
 

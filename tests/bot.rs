@@ -6,6 +6,7 @@
 mod bot {
     pub mod support;
 
+    mod chat_data;
     mod conform;
     mod conversations;
     mod dialogue;
@@ -20,6 +21,7 @@ mod bot {
     mod eviction;
     mod files;
     mod gestures;
+    mod handoff;
     mod handover;
     mod jobs;
     mod kept;
@@ -36,6 +38,7 @@ mod bot {
     mod platform_faults;
     mod questions;
     mod rekey;
+    mod reminders;
     mod sends;
     mod sticky;
     mod suspend;

@@ -196,7 +196,8 @@ impl Ctx {
         self.handle().post_as(id, chat, content.into()).await
     }
 
-    /// Schedules a message to this chat for the time `at`. See [`BotHandle::remind`].
+    /// Schedules a message to this chat for the time `at`. The `key` is scoped to this chat. See
+    /// [`BotHandle::remind`].
     pub async fn remind(
         &self,
         key: &str,
@@ -204,6 +205,11 @@ impl Ctx {
         content: impl Into<Content>,
     ) -> Result<(), PostError> {
         self.scope.set_reminder(key, Some((at, content.into()))).await
+    }
+
+    /// Cancels this chat's reminder with this key, if there is one.
+    pub async fn cancel_reminder(&self, key: &str) -> Result<(), PostError> {
+        self.scope.set_reminder(key, None).await
     }
 
     /// Starts a flow with the given initial state. The first step runs in the same turn, after the

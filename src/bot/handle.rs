@@ -116,7 +116,11 @@ impl BotHandle {
         self.post_as(format!("once-{key}"), chat, content.into()).await
     }
 
-    /// Moves a chat's data to a new key. See [`Store::rekey`](crate::store::Store::rekey).
+    /// Moves everything that the bot stores about a chat to a new key.
+    ///
+    /// The data listed for [`Store::rekey`](crate::store::Store::rekey) moves first, in one commit,
+    /// and `taken` applies to it. Reminders, history and all other rows follow. If both keys have
+    /// such a row, the new key's row wins. After an error, repeat the call to move the rest.
     pub async fn rekey(
         &self,
         from: &ChatKey,
@@ -130,7 +134,8 @@ impl BotHandle {
     /// message answers the flow's first question.
     ///
     /// If the chat is already in a conversation, that conversation continues and the bot emits
-    /// [`NotEntered`](super::events::Event::NotEntered).
+    /// [`NotEntered`](super::events::Event::NotEntered). If the chat is
+    /// [handed off](Self::hand_to_person), the flow starts when the chat is handed back.
     ///
     /// # Errors
     ///
@@ -168,8 +173,8 @@ impl BotHandle {
     /// Schedules a message for the time `at`. If no replica is running then, the message is sent as
     /// soon as one starts.
     ///
-    /// You choose the `key`. Reusing a key replaces that reminder's time and content. An uploaded
-    /// attachment is retained for at most 30 days.
+    /// You choose the `key`, which is scoped to the chat. Reusing a key in the same chat replaces
+    /// that reminder's time and content.
     #[doc(alias("delay", "schedule"))]
     pub async fn remind(
         &self,
@@ -179,19 +184,26 @@ impl BotHandle {
         content: impl Into<Content>,
     ) -> Result<(), PostError> {
         let content = self.prepared(&chat.channel, content.into()).await?;
-        let reminder = Some((reminders::due_ms(at), chat, content));
-        reminders::set(self, Authority::Nobody, key, reminder).await.map(drop)
+        let reminder = Some((reminders::due_ms(at), content));
+        reminders::set(self, Authority::Nobody, (key, chat), reminder).await.map(drop)
     }
 
-    /// Cancels a reminder. Returns `true` if a reminder with this key was still pending.
+    /// Cancels the reminders with this key in **all** chats. Returns `true` if one was still
+    /// pending.
     pub async fn cancel_reminder(&self, key: &str) -> Result<bool, PostError> {
-        reminders::set(self, Authority::Nobody, key, None).await
+        reminders::cancel_everywhere(self, key).await
+    }
+
+    /// Cancels one chat's reminder with this key. Returns `true` if it was still pending.
+    pub async fn cancel_reminder_in(&self, key: &str, chat: &ChatKey) -> Result<bool, PostError> {
+        reminders::set(self, Authority::Nobody, (key, chat), None).await
     }
 
     /// Posts the same content once to each chat, at a limited rate.
     ///
     /// The broadcast runs in the background and continues on another replica if this process exits.
-    /// `key` is an idempotency key: a second call with the same key does nothing.
+    /// `key` is an idempotency key: a second call with the same key does nothing. The broadcast
+    /// skips chats that are blocked or forgotten before their turn, and follows a changed chat key.
     ///
     /// ```no_run
     /// # use botmesh::types::ChatKey;

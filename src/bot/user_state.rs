@@ -8,9 +8,8 @@ use async_trait::async_trait;
 
 use super::conversation::flow_id::State;
 use super::error::UserError;
-use crate::store::{
-    CommitError, Consistency, Expect, Op, Row, RowKey, StoreError, Table, user_key,
-};
+use crate::store::row_kinds::{SHARED_STATE, USER_STATE};
+use crate::store::{CommitError, Consistency, Expect, Op, Row, RowKey, StoreError};
 use crate::types::ChatKey;
 
 /// How often an update is repeated when others write in between.
@@ -45,7 +44,7 @@ impl<T> fmt::Debug for SharedState<T> {
 
 impl<T: State + Default> SharedState<T> {
     pub(crate) fn new(rows: Arc<dyn Rows>, name: &str) -> Self {
-        let row = RowKey::new(Table::Kv, format!("botmesh.shared/{name}"));
+        let row = SHARED_STATE.row(name);
         Self { rows, row, kind: PhantomData }
     }
 
@@ -112,7 +111,7 @@ impl<T> fmt::Debug for UserState<'_, T> {
 
 impl<T: State + Default> UserState<'_, T> {
     pub(crate) fn new(rows: Arc<dyn Rows>, chat: &ChatKey) -> Self {
-        let row = RowKey::new(Table::User, user_key(chat));
+        let row = USER_STATE.of(chat);
         Self { state: SharedState { rows, row, kind: PhantomData }, turn: PhantomData }
     }
 

@@ -89,6 +89,7 @@ mod reply_list;
 #[cfg(feature = "test-util")]
 pub mod scripted;
 mod signature;
+mod stored_rows;
 #[cfg(feature = "telegram")]
 pub mod telegram;
 pub mod webchat;
@@ -110,6 +111,8 @@ pub use reply_list::replies;
 pub(crate) use reply_list::{ReplyList, read_page};
 pub use signature::Secret;
 pub(crate) use signature::{bearer, require_secret};
+pub(crate) use stored_rows::RowOwner;
+pub use stored_rows::StoredRows;
 
 pub use crate::types::ChatAccess;
 
@@ -463,6 +466,18 @@ pub trait Provider: Send + Sync + 'static {
         Duration::from_secs(120)
     }
 
+    /// Declares the rows that the provider writes, so that those of a chat are moved, exported and
+    /// deleted with it. Defaults to none. If the list is not empty, writing an undeclared row fails.
+    fn stored_rows(&self) -> &'static [StoredRows] {
+        &[]
+    }
+
+    /// Returns whether a [`SentId`] stays valid after its chat's key changes. Defaults to `true`.
+    /// If it does not, messages sent under the old key can no longer be edited or deleted.
+    fn keeps_message_ids_on_rekey(&self) -> bool {
+        true
+    }
+
     /// Returns the handler for requests to `/webhooks/{id}` on the public listener, or `None` if
     /// the provider has no webhook.
     fn webhook(&self) -> Option<Arc<dyn Webhook>>;
@@ -543,6 +558,14 @@ impl<P: Provider + ?Sized> Provider for Arc<P> {
 
     fn send_timeout(&self) -> Duration {
         (**self).send_timeout()
+    }
+
+    fn stored_rows(&self) -> &'static [StoredRows] {
+        (**self).stored_rows()
+    }
+
+    fn keeps_message_ids_on_rekey(&self) -> bool {
+        (**self).keeps_message_ids_on_rekey()
     }
 
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::DeliverError;
-use crate::store::{Authority, CommitError, Consistency, Expect, Op, RowKey, Store, Table};
+use crate::store::row_kinds::{OLD_RECEIPTS, RECEIPTS, digest};
+use crate::store::{Authority, CommitError, Consistency, Expect, Feature, Op, Row, RowKey, Store};
 use crate::types::{ChatKey, KEY_BYTES_MAX};
 
 /// How long it is remembered how far a reply came: later receipts are dropped by nobody any more.
@@ -64,7 +65,13 @@ struct Reached {
 impl Receipt {
     fn key(&self) -> RowKey {
         let kind = if self.watermark { format!("{:?}:", self.state) } else { String::new() };
-        RowKey::new(Table::Kv, format!("botmesh.receipt:{kind}{}:{}", self.chat.channel, self.sent))
+        OLD_RECEIPTS.row(format_args!("{kind}{}:{}", self.chat.channel, self.sent))
+    }
+
+    /// Returns the row that replaces [`Self::key`] once all nodes are upgraded. It follows the chat.
+    fn key_in_chat(&self) -> RowKey {
+        let item = if self.watermark { format!("{:?}", self.state) } else { digest(&self.sent) };
+        RECEIPTS.item(&self.chat, item)
     }
 
     fn reached(&self) -> Reached {
@@ -99,6 +106,13 @@ pub(crate) async fn advance(
     Err(DeliverError::Unavailable { why, retry_after: std::time::Duration::from_secs(1) })
 }
 
+async fn read(store: &dyn Store, key: &RowKey) -> Result<Option<Row>, DeliverError> {
+    store.read(key, Consistency::Local).await.map_err(|error| {
+        let retry_after = std::time::Duration::from_secs(1);
+        DeliverError::Unavailable { why: error.to_string(), retry_after }
+    })
+}
+
 /// Which receipts are news, and what has to be written for them.
 async fn draft(
     store: &dyn Store,
@@ -106,14 +120,15 @@ async fn draft(
 ) -> Result<(Vec<Receipt>, Vec<Op>), DeliverError> {
     let mut rows: BTreeMap<RowKey, (Expect, Option<Reached>, bool)> = BTreeMap::new();
     let mut advanced = Vec::new();
+    let is_upgraded = store.supports(Feature::Version9);
     for receipt in receipts {
-        let key = receipt.key();
+        let key = if is_upgraded { receipt.key_in_chat() } else { receipt.key() };
         if !rows.contains_key(&key) {
-            let found = store.read(&key, Consistency::Local).await.map_err(|error| {
-                let retry_after = std::time::Duration::from_secs(1);
-                DeliverError::Unavailable { why: error.to_string(), retry_after }
-            })?;
+            let mut found = read(store, &key).await?;
             let expect = found.as_ref().map_or(Expect::Absent, |r| Expect::Revision(r.revision));
+            if found.is_none() && is_upgraded {
+                found = read(store, &receipt.key()).await?;
+            }
             let reached = found.and_then(|row| serde_json::from_slice(&row.value).ok());
             rows.insert(key.clone(), (expect, reached, false));
         }

@@ -56,7 +56,7 @@ impl AsRef<[u8]> for Held {
 }
 
 fn row(id: BlobId) -> RowKey {
-    RowKey::new(Table::Kv, format!("{ROWS}{id}"))
+    super::row_kinds::FILES.row(id)
 }
 
 fn blobs(store: &GroupStore) -> Option<&dyn Blobs> {

@@ -18,6 +18,8 @@ mod ext;
 mod files;
 mod group;
 mod memory;
+pub(crate) mod row_cursor;
+pub(crate) mod row_kinds;
 
 use std::time::Duration;
 

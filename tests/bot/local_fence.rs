@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use botmesh::bot::{Bot, Convo, Coordination, Flow, FlowId, Result, Route};
+use botmesh::bot::{Bot, BotBuilder, Convo, Coordination, Flow, FlowId, Result, Route};
 use botmesh::clock::{BootInstant, ManualClock};
 use botmesh::coordinator::CoordinatorOptions;
 use botmesh::steps;
@@ -18,7 +18,7 @@ use botmesh::types::{ChatKey, Incarnation, Prefix, ReplicaId, Revision, TicketId
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::support::{PAST_LEASE, until};
+use super::support::{Bots, PAST_LEASE, Replica, until};
 
 /// Rows that are overwritten whoever asks: the other side knows no revisions and no fences.
 #[derive(Clone)]
@@ -35,6 +35,22 @@ pub(super) fn without_features(rows: impl Store) -> impl Store {
     Plain { rows: Arc::new(rows), commits: Arc::default(), delay: None }
 }
 
+/// Starts a replica in a cluster that still has nodes of the released version.
+pub async fn start_before_upgrade(
+    bots: &Bots,
+    make: impl FnOnce(BotBuilder) -> BotBuilder,
+) -> Replica {
+    let prefix = MemoryHub::default_prefix();
+    let rows = Arc::new(bots.hub.store(prefix.clone()));
+    let store = Plain { rows, commits: Arc::default(), delay: Some(Duration::ZERO) };
+    let coordinator = MemoryCoordinator::with(&bots.hub, prefix, CoordinatorOptions::default());
+    let provider = ScriptedProvider::new("x");
+    let bot = make(Bot::builder()).provider(provider.clone()).store(store);
+    let bot = bot.coordination(Coordination::new(coordinator.clone())).build().await.unwrap();
+    bot.start().await.unwrap();
+    Replica { bot, provider, coordinator }
+}
+
 #[async_trait]
 impl Store for Plain {
     fn prefix(&self) -> &Prefix {
@@ -43,8 +59,8 @@ impl Store for Plain {
     fn is_shared(&self) -> bool {
         true
     }
-    fn supports(&self, _feature: Feature) -> bool {
-        self.delay.is_some()
+    fn supports(&self, feature: Feature) -> bool {
+        self.delay.is_some() && feature != Feature::Version9
     }
     async fn read(
         &self,

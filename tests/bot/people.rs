@@ -108,17 +108,24 @@ async fn o9_a_person_takes_a_chat_over_and_the_bot_goes_on_where_it_was() {
     let (a, b) = (bots.start(shop).await, bots.start(shop).await);
     let (ann, staff) = (a.provider.user("ann"), b.provider.user("staff"));
     ann.says("book").await.hears("Your name?").await;
-    ann.says("Human!").await.hears("One moment.").await.hears("Your name?").await;
+    ann.says("Human!").await.hears("One moment.").await;
     ann.says("Do you have a terrace?").await;
     staff.hears("x:ann: Do you have a terrace?").await;
     staff.says("/answer x:ann Yes, we do.").await;
     ann.hears("Yes, we do.").await.says("book").await;
     staff.hears("x:ann: book").await.says("/done x:ann").await;
-    // The command is handled when its chat answers the next one.
-    staff.says("history").await.hears_any().await;
-    ann.says("Ann").await.hears("How many?").await.says("4").await.hears("4 for Ann.").await;
+    ann.hears("Your name?")
+        .await
+        .says("Ann")
+        .await
+        .hears("How many?")
+        .await
+        .says("4")
+        .await
+        .hears("4 for Ann.")
+        .await;
     assert_eq!(a.bot.handle().shared::<Vec<String>>("booked").get().await.unwrap(), ["Ann"]);
-    ann.says("history").await.hears("> book|> Ann|How many?|> 4|4 for Ann.").await;
+    ann.says("history").await.hears("Your name?|> Ann|How many?|> 4|4 for Ann.").await;
 }
 
 #[tokio::test]

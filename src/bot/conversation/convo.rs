@@ -139,7 +139,8 @@ impl<S> Convo<S> {
 
     /// Schedules a message to this chat for the time `at`.
     ///
-    /// You choose the `key`. Reusing a key replaces that reminder's time and content.
+    /// You choose the `key`, which is scoped to this chat. Reusing it replaces that reminder's time
+    /// and content.
     pub async fn remind(&self, key: &str, at: SystemTime, content: impl Into<Content>) -> Result {
         let (scope, content) = (self.core.scope()?, content.into());
         match self.core.is_replaying() {
@@ -148,7 +149,7 @@ impl<S> Convo<S> {
         }
     }
 
-    /// Cancels the reminder with this key, if there is one.
+    /// Cancels this chat's reminder with this key, if there is one.
     pub async fn cancel_reminder(&self, key: &str) -> Result {
         let scope = self.core.scope()?;
         if self.core.is_replaying() { Ok(()) } else { scope.remind(key, None).await }
@@ -168,6 +169,7 @@ impl<S> Convo<S> {
     }
 
     /// Hands the chat off to a human, starting with the next message, and pauses this conversation.
+    /// Its next question is sent when the chat is handed back.
     /// See [`BotHandle::hand_to_person`](crate::bot::handle::BotHandle::hand_to_person).
     #[doc(alias = "handoff")]
     pub async fn hand_to_person(&self) -> Result {

@@ -224,6 +224,15 @@ impl Core {
         Due::Nothing
     }
 
+    /// Restarts the timers of the open question, which is about to be repeated. A replay ends here.
+    pub(crate) fn restart_wait(&self, now: BootInstant) {
+        let Inner { stand, replay, idle, .. } = &mut *self.inner.lock();
+        stand.sends = replay.take().map_or(stand.sends, |replay| replay.sends);
+        if let Some(wait) = &mut stand.waits {
+            wait.restart(now, idle.as_ref().map(|(after, _)| *after));
+        }
+    }
+
     /// The last message it was given.
     pub(crate) fn heard(&self) -> Option<Arc<Message>> {
         self.inner.lock().heard.clone()
@@ -570,6 +579,7 @@ impl Inner {
             tries: question.tries,
             number: self.waited,
             until: within.or(timeout).map(|after| now + after),
+            lasts: within.or(timeout),
             own_end: within.is_some(),
             idle_at: self.idle.as_ref().map(|(after, _)| now + *after),
         });

@@ -1,6 +1,7 @@
 //! Where a conversation stands: in which step, how far in it, and whether it waits.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -74,6 +75,8 @@ pub(crate) struct Wait {
     pub(crate) number: u64,
     /// When it ends without an answer.
     pub(super) until: Option<BootInstant>,
+    /// How long it lasts in all.
+    pub(super) lasts: Option<Duration>,
     /// Whether the question itself asked for that end, and goes on with `None`.
     pub(super) own_end: bool,
     /// When its watchdog speaks.
@@ -81,6 +84,12 @@ pub(crate) struct Wait {
 }
 
 impl Wait {
+    /// Starts its timers again.
+    pub(super) fn restart(&mut self, now: BootInstant, idle_after: Option<Duration>) {
+        self.until = self.lasts.map(|lasts| now + lasts);
+        self.idle_at = idle_after.map(|after| now + after);
+    }
+
     /// When something is due; to be asked again then.
     pub(super) fn due_at(&self) -> Option<BootInstant> {
         self.until.into_iter().chain(self.idle_at).min()

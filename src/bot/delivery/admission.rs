@@ -23,6 +23,7 @@ use crate::coordinator::error::CoordinationError;
 use crate::coordinator::{Admission, Admit, Lead};
 use crate::machine::reply::Limit;
 use crate::provider::{BadItem, DeliverError, Delivered, Inbox, Notice};
+use crate::store::row_kinds::{CURSORS, PROVIDER_ROWS};
 use crate::store::{
     Authority, BlobId, CommitError, Consistency, Expect, Op, RekeyError, RowKey, Table, Taken,
 };
@@ -96,6 +97,7 @@ impl Inbox for BotInbox {
         rows: Vec<(String, Vec<u8>)>,
         remembered: Duration,
     ) -> Result<(), DeliverError> {
+        rows.iter().try_for_each(|(name, _)| self.check_declared(provider, name))?;
         let ttl_ms = Some(u64::try_from(remembered.as_millis()).unwrap_or(u64::MAX));
         let put = |(name, value): (String, Vec<u8>)| Op::Put {
             row: kept_by(provider, &name),
@@ -111,6 +113,7 @@ impl Inbox for BotInbox {
         provider: &str,
         rows: Vec<(String, Option<Vec<u8>>)>,
     ) -> Result<(), DeliverError> {
+        rows.iter().try_for_each(|(name, _)| self.check_declared(provider, name))?;
         let change = |(name, value): (String, Option<Vec<u8>>)| {
             let (row, expect) = (kept_by(provider, &name), Expect::Any);
             match value {
@@ -162,7 +165,11 @@ impl Inbox for BotInbox {
     }
 
     async fn rekey(&self, from: &ChatKey, to: &ChatKey, taken: Taken) -> Result<(), RekeyError> {
-        self.services.rekey(from, to, taken).await
+        let moving = self.services.rekey(from, to, taken);
+        match &self.later {
+            Some(later) => later.during_rekey((from, to), moving).await,
+            None => moving.await,
+        }
     }
 
     fn notice(&self, provider: &str, notice: Notice) {
@@ -191,12 +198,12 @@ impl Inbox for BotInbox {
 
 /// Where an exclusive transport's cursor is kept.
 fn cursor_of(provider: &str) -> RowKey {
-    RowKey::new(Table::Kv, format!("botmesh.cursor:{provider}"))
+    CURSORS.row(provider)
 }
 
 /// Where what a provider remembers is kept.
 fn kept_by(provider: &str, name: &str) -> RowKey {
-    RowKey::new(Table::Kv, format!("botmesh.kept:{provider}:{name}"))
+    PROVIDER_ROWS.row(format_args!("{provider}:{name}"))
 }
 
 impl BotInbox {
@@ -220,6 +227,20 @@ impl BotInbox {
             }
         }
         messages.iter().map(admit).collect()
+    }
+
+    /// Rejects a row that is missing from the provider's declaration, because it would not follow its chat.
+    fn check_declared(&self, provider: &str, name: &str) -> Result<(), DeliverError> {
+        let declared = self.services.providers.get(provider).map(|one| one.stored_rows());
+        let declared = declared.unwrap_or_default();
+        if declared.is_empty() || declared.iter().any(|rows| name.starts_with(rows.prefix)) {
+            return Ok(());
+        }
+        let why = format!(
+            "provider {provider} does not declare this row; add its prefix to \
+             Provider::stored_rows"
+        );
+        Err(DeliverError::Invalid { id: name.to_owned(), why })
     }
 
     /// The lead it delivers in the name of, where it needs one.

@@ -26,6 +26,16 @@ pub(crate) fn forget(chat: ChatKey) -> Message {
     message
 }
 
+/// A human handoff has started or ended. Version 0.1.0 does not know this kind.
+pub(crate) const KIND_HANDOFF: &str = "botmesh.handoff";
+
+/// Returns a message that pauses or resumes the chat's conversation.
+pub(crate) fn handoff(chat: ChatKey, lang: Option<String>) -> Message {
+    let mut message = Message::text(format!("handoff-{}", crate::env::uuid()), chat, "");
+    (message.kind, message.lang) = (KIND_HANDOFF.to_owned(), lang);
+    message
+}
+
 /// Which flow, and its state as that version stores it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Enter {

@@ -9,11 +9,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::send::back_off;
-use super::tags::{digest, rows_of};
+use super::tags::row_of;
 use crate::bot::runtime::services::Services;
-use crate::store::{
-    Authority, CommitError, Consistency, Expect, Feature, Op, RowKey, StoreError, Table,
-};
+use crate::store::row_kinds::note_member;
+use crate::store::{Authority, CommitError, Consistency, Expect, Feature, Op, RowKey, StoreError};
 use crate::types::ChatKey;
 
 /// How long a tag is stored after its last new message.
@@ -71,6 +70,8 @@ impl Record {
 pub(super) struct TagRow<'a> {
     services: &'a Services,
     row: RowKey,
+    /// Lets a group find this participant's tags when its key changes.
+    member: Option<Op>,
     stored: Record,
     pub(super) record: Record,
 }
@@ -78,8 +79,9 @@ pub(super) struct TagRow<'a> {
 impl<'a> TagRow<'a> {
     /// Creates an empty record without reading the store.
     pub(super) fn new(services: &'a Services, chat: &ChatKey, tag: &str) -> Self {
-        let row = RowKey::new(Table::Kv, format!("{}{}", rows_of(chat), digest(tag)));
-        Self { services, row, stored: Record::default(), record: Record::default() }
+        let row = row_of(chat, tag);
+        let member = note_member(chat, KEPT_MS).filter(|_| services.fenced_store);
+        Self { services, row, member, stored: Record::default(), record: Record::default() }
     }
 
     fn second_row(&self) -> RowKey {
@@ -133,9 +135,10 @@ impl<'a> TagRow<'a> {
             Some(value) => Op::Put { row, value, expect: Expect::Any, ttl_ms: Some(KEPT_MS) },
             None => Op::Delete { row, expect: Expect::Any },
         };
+        let ops: Vec<Op> = [op].into_iter().chain(self.member.clone()).collect();
         let mut attempt = 1;
         loop {
-            match store.commit(Authority::Nobody, vec![op.clone()]).await {
+            match store.commit(Authority::Nobody, ops.clone()).await {
                 Err(error)
                     if attempt < WRITE_ATTEMPTS
                         && (error.is_retryable()

@@ -4,11 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use super::tags::digest;
 use crate::content::Content;
+use crate::store::row_kinds::UNDELIVERED;
 use crate::store::{RowKey, Store, StoreError, Table};
 use crate::types::ChatKey;
 
 /// What their keys begin with; then the time, and a digest of the reply's id.
-const ROWS: &str = "botmesh.undelivered/";
+const ROWS: &str = UNDELIVERED.prefix();
 /// Rows read at once.
 const PAGE: usize = 32;
 
@@ -31,7 +32,7 @@ pub struct Undelivered {
 
 impl Undelivered {
     pub(super) fn row(&self) -> RowKey {
-        RowKey::new(Table::Kv, format!("{ROWS}{:016}/{}", self.at_ms, digest(&self.id)))
+        UNDELIVERED.row(format_args!("{:016}/{}", self.at_ms, digest(&self.id)))
     }
 }
 
@@ -73,19 +74,4 @@ pub(crate) async fn find(
     })
     .await?;
     Ok(found)
-}
-
-/// Passes those of a chat to `take`.
-pub(crate) async fn visit_chat(
-    store: &dyn Store,
-    chat: &ChatKey,
-    mut take: impl FnMut(RowKey, Undelivered),
-) -> Result<(), StoreError> {
-    visit(store, None, |row, kept| {
-        if kept.chat == *chat {
-            take(row, kept);
-        }
-        true
-    })
-    .await
 }

@@ -1,8 +1,7 @@
 //! Wakes all replicas: an entry in an outbox that is no chat's. The group tells of new entries as they are
 //! applied, and one is kept.
 
-use crate::bot::runtime::services::Services;
-use crate::store::{Op, Outgoing, StoreError};
+use crate::store::{Op, Outgoing, Store, StoreError};
 
 /// No provider can have this name: it is not sent anywhere.
 const BELL: &str = "botmesh%2Fbell:all";
@@ -16,12 +15,12 @@ pub(crate) fn ring() -> Op {
 }
 
 /// How often it has rung.
-pub(crate) async fn rung(services: &Services) -> Result<u64, StoreError> {
-    let listed = services.store.outbox(BELL, 0, 16).await?;
+pub(crate) async fn rung(store: &dyn Store) -> Result<u64, StoreError> {
+    let listed = store.outbox(BELL, 0, 16).await?;
     Ok(listed.last().map_or(0, |entry| entry.number))
 }
 
 /// Returns when it rings again.
-pub(crate) async fn wait(services: &Services, rung: u64) -> Result<(), StoreError> {
-    services.store.outbox_beyond(BELL, rung).await
+pub(crate) async fn wait(store: &dyn Store, rung: u64) -> Result<(), StoreError> {
+    store.outbox_beyond(BELL, rung).await
 }

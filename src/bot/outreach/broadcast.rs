@@ -14,15 +14,17 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::bell;
+use super::recipients::{chats_of, clear_marker, is_placeholder};
+use crate::bot::delivery::record;
 use crate::bot::handle::{BotHandle, PostError, unread};
 use crate::bot::runtime::services::Phase;
 use crate::content::Content;
 use crate::coordinator::Lead;
+use crate::store::row_kinds::BROADCASTS;
 use crate::store::{Authority, CommitError, Consistency, Expect, Op, RowKey, Table};
 use crate::types::{ChatKey, hidden};
 
-const ROWS: &str = "botmesh.broadcast/";
-const CHATS: &str = "botmesh.broadcast-chats/";
+const ROWS: &str = BROADCASTS.prefix();
 /// Chats of one row.
 const CHATS_A_ROW: usize = 1_000;
 /// How long a broadcast is known after it began.
@@ -48,7 +50,7 @@ pub struct Broadcast {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
-    /// The number of chats posted to so far. The count can lag behind by up to 50 chats.
+    /// The number of chats posted to or skipped so far. The count can lag behind by up to 50 chats.
     pub posted: u64,
     /// The total number of chats in the broadcast.
     pub total: u64,
@@ -65,11 +67,7 @@ struct Row {
 }
 
 fn row(key: &str) -> RowKey {
-    RowKey::new(Table::Kv, format!("{ROWS}{key}"))
-}
-
-fn chats_of(list: &str, part: u64) -> RowKey {
-    RowKey::new(Table::Kv, format!("{CHATS}{list}/{part:09}"))
+    BROADCASTS.row(key)
 }
 
 fn put(row: RowKey, value: &impl Serialize, expect: Expect) -> Op {
@@ -219,11 +217,15 @@ async fn cast(handle: &BotHandle, key: &str) -> Result<(), PostError> {
         let Some(chat) = chats.get(place) else { break };
         services.clock.sleep_until(next).await;
         next = services.clock.now().max(next) + pause;
-        match handle
-            .post_as(format!("broadcast-{}-{key}", now.posted), chat, now.content.clone())
-            .await
-        {
+        match post(handle, &lead, key, &now, chat).await {
             Ok(()) => {}
+            // A recipient was moved or forgotten since the list was read.
+            Err(PostError::Commit(CommitError::Superseded { .. })) => {
+                let seen = vec![clear_marker(&now.list, Expect::Any)];
+                services.store.commit(Authority::Lead(&lead), seen).await?;
+                chats.clear();
+                continue;
+            }
             // A chat that has no room for one more message is left out.
             Err(error @ PostError::Commit(CommitError::TooLarge { .. })) => {
                 leave_out(chat, key, &error);
@@ -239,6 +241,28 @@ async fn cast(handle: &BotHandle, key: &str) -> Result<(), PostError> {
     Ok(())
 }
 
+/// Posts to the next chat, unless it is forgotten or blocked. Fails with `Superseded` if the list was edited.
+async fn post(
+    handle: &BotHandle,
+    lead: &Lead,
+    key: &str,
+    now: &Row,
+    chat: &ChatKey,
+) -> Result<(), PostError> {
+    let services = &handle.services;
+    if is_placeholder(chat)
+        || services.people.access && services.chat_data(chat).is_blocked().await?
+    {
+        return Ok(());
+    }
+    let content = handle.prepared(&chat.channel, now.content.clone()).await?;
+    let message = record::post(format!("broadcast-{}-{key}", now.posted), chat.clone(), &content);
+    let post = Op::Post(record::admit(&message).map_err(PostError::Invalid)?);
+    let ops = vec![clear_marker(&now.list, Expect::Absent), post];
+    services.store.commit(Authority::Lead(lead), ops).await?;
+    Ok(())
+}
+
 fn leave_out(chat: &ChatKey, key: &str, error: &PostError) {
     tracing::error!(chat = %hidden(&chat.to_string()), key, %error, "broadcast skipped a chat");
 }
@@ -250,6 +274,8 @@ async fn note(handle: &BotHandle, lead: &Lead, key: &str, now: &Row) -> Result<(
     if now.posted.is_multiple_of(CHATS_A_ROW as u64) || now.posted == now.total {
         let part = (now.posted - 1) / CHATS_A_ROW as u64;
         ops.push(Op::Delete { row: chats_of(&now.list, part), expect: Expect::Any });
+        // The next part is read after this commit.
+        ops.push(clear_marker(&now.list, Expect::Any));
     }
     store.commit(Authority::Lead(lead), ops).await?;
     Ok(())

@@ -8,10 +8,14 @@
 //! |---|---|
 //! | `bell` | wakes all replicas |
 //! | `reminders` | said once, at a time |
+//! | `reminder_rows` | stores a reminder under its key and chat |
+//! | `recipients` | renames or removes a chat in running broadcasts |
 //! | `broadcast` | said to many, at a pace, by one replica at a time |
 
 pub(crate) mod bell;
 pub(crate) mod broadcast;
+pub(crate) mod recipients;
+pub(crate) mod reminder_rows;
 pub(crate) mod reminders;
 
 use std::collections::HashSet;
@@ -37,7 +41,7 @@ pub(crate) async fn watch(services: Arc<Services>) {
     loop {
         let look = async {
             // Before the look: what rings after it is heard.
-            let rung = bell::rung(&services).await?;
+            let rung = bell::rung(&*services.store).await?;
             let next = reminders::say_due(&handle).await?;
             broadcast::resume(&handle, &casting).await?;
             Ok::<_, super::handle::PostError>((rung, next))
@@ -55,7 +59,7 @@ pub(crate) async fn watch(services: Arc<Services>) {
         };
         let rings = async {
             match rung {
-                Some(rung) if bell::wait(&services, rung).await.is_ok() => {}
+                Some(rung) if bell::wait(&*services.store, rung).await.is_ok() => {}
                 _ => std::future::pending().await,
             }
         };

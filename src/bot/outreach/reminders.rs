@@ -1,25 +1,24 @@
-//! Reminders: a content, a chat and a time, under a key of the caller's.
+//! Reminders: a content, a chat and a time, under a key of the caller's that is scoped to the chat.
 //!
-//! One row is found by its time and says all; another is found by the key, and says the time. Both are
-//! written and deleted in one commit.
+//! [`super::reminder_rows`] describes how they are stored.
 
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
-use super::bell;
+use super::reminder_rows::{
+    Pending, by_key, cancellation, creation, in_all_chats, pending, scoped_slot,
+};
 use crate::bot::delivery::record;
 use crate::bot::handle::{BotHandle, PostError, unread};
 use crate::content::Content;
-use crate::store::{
-    Authority, CommitError, Consistency, Expect, Op, Row, RowKey, Store, StoreError, Table,
-};
+use crate::provider::DeliverError;
+use crate::store::row_kinds::REMINDERS;
+use crate::store::{Authority, CommitError, Consistency, Expect, Feature, Op, Row, RowKey, Table};
 use crate::types::{ChatKey, hidden};
 
 /// By time: 16 digits of milliseconds, then the key.
-const BY_TIME: &str = "botmesh.remind/";
-/// By key.
-const BY_KEY: &str = "botmesh.reminder/";
+const BY_TIME: &str = REMINDERS.prefix();
 /// Reminders said in one go.
 const PAGE: usize = 256;
 /// Others may set the same key at the same time.
@@ -38,79 +37,76 @@ pub(crate) fn due_ms(at: SystemTime) -> u64 {
 struct Reminder {
     chat: ChatKey,
     content: Content,
+    /// The author's key, if the slot is not the key itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
 }
 
-fn by_key(key: &str) -> RowKey {
-    RowKey::new(Table::Kv, format!("{BY_KEY}{key}"))
-}
-
-fn by_time(due: &str, key: &str) -> RowKey {
-    RowKey::new(Table::Kv, format!("{BY_TIME}{due}/{key}"))
-}
-
-/// Sets, moves (`Some`) or cancels (`None`) the reminder of a key; whether there was one.
+/// Sets, moves (`Some`) or cancels (`None`) a chat's reminder. Returns whether the chat had one with this key.
 pub(crate) async fn set(
     handle: &BotHandle,
     by: Authority<'_>,
-    key: &str,
-    reminder: Option<(u64, &ChatKey, Content)>,
+    (key, chat): (&str, &ChatKey),
+    reminder: Option<(u64, Content)>,
 ) -> Result<bool, PostError> {
-    let store = &handle.services.store;
-    for _ in 0..TRIES_MAX {
-        let known = store.read(&by_key(key), Consistency::Linearizable).await.map_err(unread)?;
-        let expect = known.as_ref().map_or(Expect::Absent, |row| Expect::Revision(row.revision));
-        let mut ops = Vec::new();
-        if let Some(known) = &known {
-            let old = by_time(&String::from_utf8_lossy(&known.value), key);
-            ops.push(Op::Delete { row: old, expect: Expect::Any });
-        }
-        match &reminder {
-            Some((at_ms, chat, content)) => {
-                let due = format!("{at_ms:016}");
-                let said = Reminder { chat: (*chat).clone(), content: content.clone() };
-                // Strings, numbers and the JSON of a native form always serialise.
-                let value = serde_json::to_vec(&said).unwrap_or_default();
-                let (row, ttl_ms) = (by_time(&due, key), None);
-                ops.push(Op::Put { row, value, expect: Expect::Any, ttl_ms });
-                ops.push(Op::Put { row: by_key(key), value: due.into_bytes(), expect, ttl_ms });
-                ops.push(bell::ring());
-            }
-            None if known.is_none() => return Ok(false),
-            None => ops.push(Op::Delete { row: by_key(key), expect }),
+    let store = &*handle.services.store;
+    chat.check().map_err(|error| {
+        let (id, why) = (chat.to_string(), error.to_string());
+        PostError::Invalid(DeliverError::Invalid { id, why })
+    })?;
+    for attempt in 0..TRIES_MAX {
+        let Pending { cancellation: mut ops, has_plain_slot } = pending(store, key, chat).await?;
+        let had_one = !ops.is_empty();
+        if let Some((at_ms, content)) = &reminder {
+            // Many chats may compete for the plain slot.
+            let is_plain =
+                has_plain_slot && attempt < TRIES_MAX / 2 && !store.supports(Feature::Version9);
+            let slot = if is_plain { key.to_owned() } else { scoped_slot(key, chat) };
+            let key = (!is_plain).then(|| key.to_owned());
+            let stored = Reminder { chat: chat.clone(), content: content.clone(), key };
+            // Strings, numbers and the JSON of a native form always serialise.
+            let value = serde_json::to_vec(&stored).unwrap_or_default();
+            ops.extend(creation(&format!("{at_ms:016}"), &slot, value));
+        } else if !had_one {
+            return Ok(false);
         }
         match store.commit(by.clone(), ops).await {
             Err(CommitError::Superseded { .. }) => {}
-            done => return Ok(done.map(|_| known.is_some())?),
+            done => return Ok(done.map(|_| had_one)?),
         }
     }
-    let why = "too many concurrent changes to this reminder; retry later".to_owned();
-    Err(CommitError::Unavailable { why }.into())
+    Err(contended())
 }
 
-/// The reminders of a chat: both rows of each, and what the first holds.
-pub(crate) async fn of(
-    store: &dyn Store,
-    chat: &ChatKey,
-) -> Result<Vec<([RowKey; 2], Row)>, StoreError> {
-    let (mut found, mut after) = (Vec::new(), BY_TIME.to_owned());
-    loop {
-        let page = store.scan(Table::Kv, Some(&after), PAGE).await?;
-        let last = page.len() < PAGE;
-        for (row, content) in page {
-            let Some((_, key)) = row.key.strip_prefix(BY_TIME).and_then(|at| at.split_once('/'))
-            else {
-                return Ok(found);
-            };
-            let reminder = serde_json::from_slice::<Reminder>(&content.value);
-            after.clone_from(&row.key);
-            if reminder.is_ok_and(|reminder| reminder.chat == *chat) {
-                found.push(([by_key(key), row], content));
-            }
+/// Cancels the reminders with this key in all chats. Returns whether there was one.
+pub(crate) async fn cancel_everywhere(handle: &BotHandle, key: &str) -> Result<bool, PostError> {
+    let (store, mut had_one) = (&*handle.services.store, false);
+    // A pass that cancels nothing counts as an attempt. Each pass starts with the reminders that are left.
+    let mut attempts = 0;
+    while attempts < TRIES_MAX {
+        let (mut rows, mut ops) = (in_all_chats(key), Vec::new());
+        while ops.len() < PAGE
+            && let Some((row, found)) = rows.next(store).await?
+        {
+            ops.extend(cancellation(row, &found));
         }
-        if last {
-            return Ok(found);
+        if ops.is_empty() {
+            return Ok(had_one);
+        }
+        let is_last = ops.len() < PAGE;
+        match store.commit(Authority::Nobody, ops).await {
+            Ok(_) if is_last => return Ok(true),
+            Ok(_) => (had_one, attempts) = (true, 0),
+            Err(CommitError::Superseded { .. }) => attempts += 1,
+            Err(error) => return Err(error.into()),
         }
     }
+    Err(contended())
+}
+
+fn contended() -> PostError {
+    let why = "too many concurrent changes to this reminder; retry later".to_owned();
+    CommitError::Unavailable { why }.into()
 }
 
 /// Says what is due; how long until the next is.
@@ -151,10 +147,11 @@ async fn say(
     if let Some(known) = known.filter(|known| known.value == due.as_bytes()) {
         forget.push(Op::Delete { row: by_key(key), expect: Expect::Revision(known.revision) });
     }
-    let posted = serde_json::from_slice(&content.value).ok().map(|Reminder { chat, content }| {
-        let post = record::post(format!("remind-{due}-{key}"), chat.clone(), &content);
-        (chat, record::admit(&post))
-    });
+    let posted =
+        serde_json::from_slice(&content.value).ok().map(|Reminder { chat, content, .. }| {
+            let post = record::post(format!("remind-{due}-{key}"), chat.clone(), &content);
+            (chat, record::admit(&post))
+        });
     let mut ops = forget.clone();
     let chat = match posted {
         Some((chat, Ok(admit))) => {

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::bot::delivery::tags::digest;
 use crate::clock::BootInstant;
 use crate::content::Content;
-use crate::store::{RowKey, Table, user_key};
+use crate::store::row_kinds::ACCESS;
+use crate::store::{RowKey, user_key};
 use crate::types::ChatKey;
 
 /// People whose messages are counted; past it those are forgotten whose time is over.
@@ -109,7 +109,7 @@ impl Listed {
 
 /// Where that is kept.
 pub(crate) fn row(person: &ChatKey) -> RowKey {
-    RowKey::new(Table::Kv, format!("botmesh.access/{}", digest(&user_key(person))))
+    ACCESS.of(person)
 }
 
 /// What becomes of a message.

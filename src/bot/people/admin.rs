@@ -4,10 +4,10 @@ use serde_json::Value;
 
 use super::access::Listed;
 use super::history::PastMessage;
-use super::{access, history, personal_data, taken_over};
+use super::{access, history};
 use crate::bot::delivery::record;
 use crate::bot::handle::BotHandle;
-use crate::store::{Authority, CommitError, Consistency, Expect, Feature, Op, RowKey, StoreError};
+use crate::store::{Authority, CommitError, Consistency, Expect, Feature, Op, StoreError};
 use crate::types::ChatKey;
 
 /// An error from managing users, human handoff or personal data.
@@ -46,21 +46,14 @@ pub enum PeopleError {
 }
 
 impl BotHandle {
-    async fn set(&self, row: RowKey, value: Option<&[u8]>) -> Result<(), PeopleError> {
-        let expect = Expect::Any;
-        let op = match value {
-            Some(value) => Op::Put { row, value: value.to_vec(), expect, ttl_ms: None },
-            None => Op::Delete { row, expect },
-        };
-        self.services.store.commit(Authority::Nobody, vec![op]).await?;
-        Ok(())
-    }
-
     async fn list(&self, person: &ChatKey, listed: Listed) -> Result<(), PeopleError> {
         if !self.services.people.access {
             return Err(PeopleError::Off { add: ".access(Access::everybody())" });
         }
-        self.set(access::row(person), Some(listed.as_bytes())).await
+        let (row, value) = (access::row(person), listed.as_bytes().to_vec());
+        let put = Op::Put { row, value, expect: Expect::Any, ttl_ms: None };
+        self.services.store.commit(Authority::Nobody, vec![put]).await?;
+        Ok(())
     }
 
     /// Allows a user to use the bot, overriding its [`Access`](super::access::Access) list and any
@@ -70,28 +63,10 @@ impl BotHandle {
         self.list(person, Listed::Allowed).await
     }
 
-    /// Blocks a user. The bot ignores their messages in every chat.
+    /// Blocks a user. The bot ignores their messages in every chat, and broadcasts skip them.
     #[doc(alias = "ban")]
     pub async fn block(&self, person: &ChatKey) -> Result<(), PeopleError> {
         self.list(person, Listed::Blocked).await
-    }
-
-    /// Hands a chat off to a human.
-    ///
-    /// Until you call [`hand_back`](Self::hand_back), incoming messages go to the
-    /// [`Route::WithPerson`](crate::bot::route::Route::WithPerson) handler and any conversation is
-    /// paused. Messages [posted](BotHandle::post) to the chat are still delivered.
-    #[doc(alias("handoff", "escalate"))]
-    pub async fn hand_to_person(&self, chat: &ChatKey) -> Result<(), PeopleError> {
-        if !self.services.people.person {
-            return Err(PeopleError::Off { add: ".on(Route::WithPerson, ..)" });
-        }
-        self.set(taken_over(chat), Some(b"1")).await
-    }
-
-    /// Returns a chat from a human to the bot. A paused conversation continues where it stopped.
-    pub async fn hand_back(&self, chat: &ChatKey) -> Result<(), PeopleError> {
-        self.set(taken_over(chat), None).await
     }
 
     /// Returns a chat's recent messages, oldest first. The list is empty unless
@@ -117,13 +92,14 @@ impl BotHandle {
         chat: &ChatKey,
         bytes: usize,
     ) -> Result<Value, PeopleError> {
-        Ok(personal_data::export(&*self.services.store, chat, bytes).await?)
+        Ok(self.services.chat_data(chat).export(bytes).await?)
     }
 
     /// Deletes the data that [`BotHandle::export`] returns, after the chat's queued messages have
     /// been handled.
     ///
-    /// Any conversation ends without a message, and a blocked user stays blocked. Copies remain in
+    /// Any conversation ends without a message, and running broadcasts skip the chat. A blocked
+    /// user stays blocked, but an [`allow`](Self::allow) is deleted. Copies remain in
     /// the Raft log until later snapshots replace it, and sent files remain for up to 30 days.
     #[doc(alias("gdpr", "erase"))]
     pub async fn forget(&self, chat: &ChatKey) -> Result<(), PeopleError> {
@@ -138,11 +114,7 @@ impl BotHandle {
             let (chat, why) = (chat.to_string(), error.to_string());
             PeopleError::Chat { chat, why }
         })?;
-        for letter in store.dead_letter_summaries().await? {
-            if letter.record.chat == chat.to_string() {
-                store.settle_dead_letter(letter.ticket, false).await?;
-            }
-        }
+        self.services.chat_data(chat).stop_messages().await?;
         store.commit(Authority::Nobody, vec![Op::Post(admit)]).await?;
         Ok(())
     }

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::taken_over;
 use crate::bot::conversation::checkpoint::{Checkpoint, row};
 use crate::bot::handle::BotHandle;
 use crate::provider::{Body, room};
+use crate::store::row_kinds::HANDOFFS;
 use crate::store::{Consistency, StoreError};
 use crate::types::{ChatKey, TicketId};
 
@@ -60,7 +60,8 @@ impl BotHandle {
             flow: checkpoint.flow,
             step: checkpoint.step,
         });
-        let with_person = store.read(&taken_over(chat), Consistency::Linearizable).await?.is_some();
+        let with_person =
+            store.read(&HANDOFFS.of(chat), Consistency::Linearizable).await?.is_some();
         let (room, mut after, mut unsent) = (room(chat), 0, Vec::new());
         loop {
             let page = store.outbox_page(&room, after).await?;

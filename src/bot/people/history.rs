@@ -3,9 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::bot::delivery::tags::{digest, name_of};
 use crate::content::{Change, Content};
-use crate::store::{Expect, Op, RowKey, Table};
+use crate::store::row_kinds::{HISTORY, digest};
+use crate::store::{Expect, Op, RowKey};
 use crate::types::ChatKey;
 
 /// How long they are kept after the last of them.
@@ -95,7 +95,7 @@ impl Note {
 
 /// Where a chat's are.
 pub(crate) fn row(chat: &ChatKey) -> RowKey {
-    RowKey::new(Table::Kv, format!("botmesh.history/{}", name_of(chat)))
+    HISTORY.of(chat)
 }
 
 /// What a row holds. One that does not decode is none: nothing depends on it.

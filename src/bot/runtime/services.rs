@@ -17,7 +17,8 @@ use crate::bot::delivery::intake::Intake;
 use crate::bot::delivery::send_state::Sender;
 use crate::bot::events::Emitter;
 use crate::bot::options::OnUnknown;
-use crate::bot::people::{Switches, rows};
+use crate::bot::people::Switches;
+use crate::bot::people::chat_rows::ChatData;
 use crate::clock::Clock;
 use crate::content::{File, Platform};
 use crate::coordinator::{Coordinator, Lead, Pulse, Sticky, Ticket};
@@ -136,6 +137,12 @@ impl Services {
         }
     }
 
+    /// Returns everything that is stored about a chat, to move, export or delete it.
+    pub(crate) fn chat_data<'a>(&'a self, chat: &'a ChatKey) -> ChatData<'a> {
+        let provider = self.providers.get(&chat.channel).map(|provider| &**provider);
+        ChatData { store: &*self.store, provider, chat }
+    }
+
     /// A chat goes on under another key.
     pub(crate) async fn rekey(
         &self,
@@ -148,8 +155,7 @@ impl Services {
         // A store that keeps nothing of chats has nothing to move; the chat has another key anyhow.
         let unsupported = matches!(moved, Err(RekeyError::Commit(CommitError::Unsupported { .. })));
         if moved.is_ok() {
-            let rest = rows::moved(&*self.store, from, to).await;
-            rest.map_err(|error| CommitError::Unavailable { why: error.to_string() })?;
+            self.chat_data(from).move_to(to).await?;
         }
         if !self.durable && (moved.is_ok() || unsupported) {
             self.intake.moves(from, to);

@@ -9,6 +9,7 @@
 //! without a ticket: a turn taken for nothing would make the other replica's memory look stale.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use super::live_chats::{Live, Matching, Sleeper};
 use super::services::Phase;
@@ -19,7 +20,11 @@ use crate::bot::delivery::send::back_off;
 use crate::bot::turn::scope::Cause;
 use crate::clock::BootInstant;
 use crate::store::Consistency;
+use crate::store::row_kinds::{HANDOFFS, PAUSES};
 use crate::types::{ChatKey, Message};
+
+/// How often a timer that is due checks whether its chat is still handed off.
+const HANDOFF_CHECK: Duration = Duration::from_secs(2);
 
 /// Arms the timer of a conversation that waits, to fire at this instant or later; `None` where
 /// nothing will be due.
@@ -76,11 +81,27 @@ impl Timer {
     }
 }
 
+/// Returns whether a human has the chat, and its conversation is already paused.
+async fn is_paused_by_handoff(runtime: &Runtime, chat: &ChatKey) -> bool {
+    let exists = |row| async move {
+        matches!(runtime.store.read(&row, Consistency::Local).await, Ok(Some(_)))
+    };
+    runtime.people.person && exists(HANDOFFS.of(chat)).await && exists(PAUSES.of(chat)).await
+}
+
 async fn sleep(runtime: Arc<Runtime>, timer: Timer, at: BootInstant) {
     tokio::select! {
         biased;
         () = runtime.reached(Phase::Closing) => return,
         () = runtime.clock.sleep_until(at) => {}
+    }
+    // The turn that ends a handoff replaces this timer. The checks matter only if that turn does not come.
+    while is_paused_by_handoff(&runtime, &timer.chat).await {
+        tokio::select! {
+            biased;
+            () = runtime.reached(Phase::Closing) => return,
+            () = runtime.clock.sleep_until(runtime.clock.now() + HANDOFF_CHECK) => {}
+        }
     }
     // A task of its own: this one ends with the memory it was armed for, and the turn it takes may
     // be what ends that.

@@ -10,9 +10,9 @@ use crate::bot::conversation::code::StartPoint;
 use crate::bot::delivery::record;
 use crate::bot::error::{EnterError, RuntimeError};
 use crate::bot::events::Event;
-use crate::bot::people::first_contact;
 use crate::bot::route::Routed;
 use crate::bot::runtime::live_chats::Held;
+use crate::store::row_kinds::FIRST_CONTACTS;
 use crate::store::{Consistency, Expect, Op};
 
 impl TurnRun {
@@ -34,7 +34,11 @@ impl TurnRun {
         if let Some(entering) = ctx.take_entering() {
             return self.enter(entering, ctx).await;
         }
-        self.repeat_question(found, ctx).await
+        match self.scope.is_handed_off().await {
+            Ok(false) => self.repeat_question(found, ctx).await,
+            Ok(true) => self.pause_conversation(found).await,
+            Err(source) => self.retry_with(found, held, source),
+        }
     }
 
     /// Repeats the open question. Its earlier buttons stay valid.
@@ -59,22 +63,40 @@ impl TurnRun {
         }
         let end = match found {
             Err(error) => return self.failed(error).await,
-            Ok(OpenConversation::Nothing) => self.begin_stored().await,
+            Ok(OpenConversation::Nothing) => self.begin_or_defer().await,
             // An earlier attempt at this very message came so far.
             Ok(OpenConversation::Stored(begun)) if self.is_its(&begun) => {
                 let mut ctx = Ctx::new(self.scope.clone(), self.runtime.services.clone());
                 self.resume(*begun, &mut ctx).await
             }
             // A note about a conversation that is gone.
-            Ok(OpenConversation::Stored(gone)) if gone.stub.is_some() => self.begin_stored().await,
-            Ok(found) => {
-                let flow = record::Enter::deserialize(&self.scope.message().extra);
-                let (key, flow) = (self.chat(), flow.map(|enter| enter.flow).unwrap_or_default());
-                self.runtime.events.emit(Event::NotEntered { key, flow });
-                End::Stopped(found.into_live())
+            Ok(OpenConversation::Stored(gone)) if gone.stub.is_some() => {
+                self.begin_or_defer().await
             }
+            Ok(found) => self.not_entered(found),
         };
         self.finish(end, held).await;
+    }
+
+    fn not_entered(&self, found: OpenConversation) -> End {
+        let flow = record::Enter::deserialize(&self.scope.message().extra);
+        let (key, flow) = (self.chat(), flow.map(|enter| enter.flow).unwrap_or_default());
+        self.runtime.events.emit(Event::NotEntered { key, flow });
+        End::Stopped(found.into_live())
+    }
+
+    /// Begins the flow, or defers it while a human has the chat.
+    async fn begin_or_defer(&self) -> End {
+        let deferred = match self.scope.is_handed_off().await {
+            Ok(false) => return self.begin_stored().await,
+            Ok(true) => self.scope.defer_flow().await,
+            Err(source) => Err(source),
+        };
+        match deferred {
+            Ok(true) => End::Stopped(None),
+            Ok(false) => self.not_entered(OpenConversation::Nothing),
+            Err(source) => self.handoff_failed(source),
+        }
     }
 
     /// Whether the flow to begin is one of another version's, and a replica that may have it got the message.
@@ -124,7 +146,7 @@ impl TurnRun {
         if !self.runtime.routes.ask_for_first_contact() {
             return Ok(false);
         }
-        let row = first_contact(self.scope.chat());
+        let row = FIRST_CONTACTS.of(self.scope.chat());
         let failed = |source| RuntimeError::Store { chat: self.chat(), source };
         let known = self.runtime.store.read(&row, Consistency::Linearizable).await;
         if let Some(known) = known.map_err(failed)? {

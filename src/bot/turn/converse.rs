@@ -230,7 +230,7 @@ impl TurnRun {
     /// A wait is due for something (guarantee B6): the copy in memory acts only where it still is the
     /// chat's conversation, and is dropped otherwise.
     pub(crate) async fn timer(&self, held: &mut Held, wait: u64) {
-        let mut live = match self.look(held).await {
+        let live = match self.look(held).await {
             Ok(OpenConversation::Memory(live)) => live,
             Ok(_) => return,
             Err(error) => {
@@ -238,19 +238,7 @@ impl TurnRun {
                 return self.put_later(held);
             }
         };
-        match self.with_person().await {
-            Ok(None) => {}
-            // It waits as it is, and is not hurried.
-            Ok(Some(_)) => {
-                live.sleeper = None;
-                held.put(live);
-                return self.scope.turn().keep(self.scope.said_so_far());
-            }
-            Err(_) => {
-                held.put(live);
-                return self.put_later(held);
-            }
-        }
+        let Some(live) = Box::pin(self.unless_paused(live, held)).await else { return };
         self.hold_for(&live.flow, &live.core);
         let end = match live.core.due(wait, self.runtime.clock.now()) {
             Due::Nothing => {

@@ -102,8 +102,8 @@ impl Progress {
             initial: self.initial.as_ref(),
         };
         let value = change(Checkpoint::of(&self.flow, &self.core, &writing)?).encode()?;
-        let ephemeral = keeping == Keeping::Ephemeral;
-        let ttl_ms = ephemeral.then(|| self.runtime.ttl_ms(&self.flow, &self.core));
+        let expires = keeping == Keeping::Ephemeral && !self.scope.pauses();
+        let ttl_ms = expires.then(|| self.runtime.ttl_ms(&self.flow, &self.core));
         let row = checkpoint::row(self.scope.chat());
         Ok(Op::Put { row, value, expect: self.scope.expect(), ttl_ms })
     }

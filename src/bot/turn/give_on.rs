@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 
 use super::state::{OpenConversation, TurnRun};
 use crate::bot::context::Ctx;
-use crate::bot::delivery::tags::digest;
 use crate::bot::error::RuntimeError;
 use crate::bot::events::Interruption;
 use crate::bot::handover::{Fallback, Interrupted};
 use crate::bot::runtime::live_chats::Held;
 use crate::bot::runtime::services::Phase;
-use crate::store::{Consistency, Expect, Op, RowKey, Table};
+use crate::store::row_kinds::ROUTING;
+use crate::store::{Consistency, Expect, Op, RowKey};
 use crate::types::{Incarnation, TicketId};
 
 /// How long a message waits for a replica that knows its conversation.
@@ -94,11 +94,20 @@ impl TurnRun {
 
     /// Gives the message to another replica, where one has not looked at it yet.
     pub(crate) async fn give_on(&self) -> Result<Given, RuntimeError> {
+        self.give_on_within(PATIENCE).await
+    }
+
+    /// Like `give_on`, but does not wait for a replica that may be restarting.
+    pub(crate) async fn give_on_now(&self) -> Result<Given, RuntimeError> {
+        self.give_on_within(Duration::ZERO).await
+    }
+
+    async fn give_on_within(&self, patience: Duration) -> Result<Given, RuntimeError> {
         let (turn, coordinator) = (self.scope.turn(), &self.runtime.coordinator);
         if self.scope.journaled().is_none() || !self.runtime.fenced_store {
             return Ok(Given::Here { waited: false });
         }
-        let row = RowKey::new(Table::Kv, format!("botmesh.looked/{}", digest(&self.chat())));
+        let row = ROUTING.of(self.scope.chat());
         let mut looked = self.looked(&row).await?;
         looked.by.push(turn.incarnation());
         loop {
@@ -113,7 +122,7 @@ impl TurnRun {
                 continue;
             }
             let waited = Duration::from_millis(looked.waited_ms);
-            if !looked.may_come() || waited >= PATIENCE {
+            if !looked.may_come() || waited >= patience {
                 return Ok(Given::Here { waited: looked.waited_ms > 0 });
             }
             let began = self.runtime.clock.now();

@@ -27,6 +27,7 @@
 //! | `taps` | gives a tap to its question, to a route, or to nobody |
 //! | `fragments` | counts an album or a split text once |
 //! | `recent` | stores what `taps` and `fragments` need to know about earlier messages |
+//! | `handoff` | pauses a conversation for a human handoff, and resumes it |
 //! | `converse` | feeds, cancels and switches conversations |
 //! | `run_step` | runs the author's code until it ends, waits or runs out of time |
 //! | `early_commit` | commits inside a long step |
@@ -38,6 +39,7 @@ pub(crate) mod converse;
 pub(crate) mod early_commit;
 mod fragments;
 pub(crate) mod give_on;
+pub(crate) mod handoff;
 pub(crate) mod people;
 mod recent;
 pub(crate) mod resume;
@@ -76,6 +78,9 @@ impl TurnRun {
         }
         if self.scope.message().kind == record::KIND_FORGET {
             return Box::pin(self.forget(held)).await;
+        }
+        if self.scope.message().kind == record::KIND_HANDOFF {
+            return Box::pin(self.handoff_changed(held)).await;
         }
         let found = match self.look(held).await {
             Ok(found) => found,
@@ -127,11 +132,22 @@ impl TurnRun {
             Ok(true) => return End::Stopped(found.into_live()),
             Err(error) => return self.failed_beside(found, error, held),
         }
+        let mut was_paused = false;
+        if self.runtime.people.person {
+            match Box::pin(self.scope.end_pause()).await {
+                Ok(paused) => was_paused = paused,
+                Err(source) => return self.retry_with(found, held, source),
+            }
+        }
+        if was_paused && let OpenConversation::Memory(live) = &found {
+            live.core.restart_wait(self.runtime.clock.now());
+        }
         let talks = matches!(found, OpenConversation::Memory(_) | OpenConversation::Stored(_));
         match find_route(ctx, |message| {
             talks.then(|| self.runtime.routes.find_anywhere(message))?
         }) {
             Some(routed) => Box::pin(self.aside(found, routed, ctx, held)).await,
+            None if was_paused => Box::pin(self.first_after_handoff(found, ctx)).await,
             None => self.handle(found, ctx).await,
         }
     }
@@ -226,7 +242,7 @@ impl TurnRun {
         End::Failed(RuntimeError::Panicked { chat, place, attempt, what })
     }
 
-    async fn handle(&self, found: OpenConversation, ctx: &mut Ctx) -> End {
+    pub(crate) async fn handle(&self, found: OpenConversation, ctx: &mut Ctx) -> End {
         match found {
             OpenConversation::Nothing => self.route(ctx).await,
             OpenConversation::Memory(live) => self.answered(live, ctx).await,

@@ -12,23 +12,21 @@ use crate::bot::outreach::reminders;
 use crate::bot::people::access::{Judged, Listed};
 use crate::bot::people::admin::PeopleError;
 use crate::bot::people::history::Speaker;
-use crate::bot::people::{access, history, personal_data, taken_over};
+use crate::bot::people::{access, history};
 use crate::bot::route::{Routed, holds};
 use crate::bot::runtime::live_chats::Held;
 use crate::content::Content;
 use crate::provider::room;
-use crate::store::{Authority, CommitError, Consistency, Expect, Op, RowKey, StoreError};
+use crate::store::row_kinds::HANDOFFS;
+use crate::store::{Authority, CommitError, Consistency, Op, RowKey, StoreError};
 
 impl Scope {
     /// Gives the chat to a person, with the commit that ends the turn: what fails before has not done it.
     pub(crate) async fn give_to_person(&self) -> Result<(), PeopleError> {
-        let handle = BotHandle { services: self.services().clone() };
-        if !self.services().people.person || !self.services().fenced_store {
-            return handle.hand_to_person(self.chat()).await;
+        if !self.services().people.person {
+            return Err(PeopleError::Off { add: ".on(Route::WithPerson, ..)" });
         }
-        let (row, value) = (taken_over(self.chat()), b"1".to_vec());
-        self.write_at_end(Op::Put { row, value, expect: Expect::Any, ttl_ms: None });
-        Ok(())
+        Ok(self.hand_off().await?)
     }
 
     /// Sets a reminder of this chat, or cancels it, under the turn.
@@ -42,10 +40,10 @@ impl Scope {
             None => None,
             Some((at, content)) => {
                 let content = handle.prepared(&self.chat().channel, content).await?;
-                Some((reminders::due_ms(at), self.chat(), content))
+                Some((reminders::due_ms(at), content))
             }
         };
-        reminders::set(&handle, self.authority(), key, reminder).await.map(drop)
+        reminders::set(&handle, self.authority(), (key, self.chat()), reminder).await.map(drop)
     }
 }
 
@@ -91,7 +89,7 @@ impl TurnRun {
     /// Who gets what is said in this chat while a person talks there.
     pub(crate) async fn with_person(&self) -> Result<Option<&Routed>, End> {
         let Some(routed) = self.runtime.routes.with_person() else { return Ok(None) };
-        let taken = self.noted(&taken_over(self.scope.chat())).await.map_err(End::Failed)?;
+        let taken = self.noted(&HANDOFFS.of(self.scope.chat())).await.map_err(End::Failed)?;
         Ok(taken.map(|_| routed))
     }
 
@@ -103,6 +101,9 @@ impl TurnRun {
         ctx: &mut Ctx,
         held: &mut Held,
     ) -> End {
+        if let Err(source) = self.scope.record_pause(ctx.lang()).await {
+            return self.retry_with(found, held, source);
+        }
         if let Err(end) = self.run_handler(routed, ctx).await {
             if let (OpenConversation::Memory(live), End::Failed(_)) = (found, &end) {
                 self.put(held, live);
@@ -154,9 +155,9 @@ impl TurnRun {
     /// Deletes all that is kept of this chat, and its conversation with it.
     pub(crate) async fn forget(&self, held: &mut Held) {
         drop(held.take());
-        match personal_data::deletion(&*self.runtime.store, self.scope.chat()).await {
-            Ok(ops) => self.end_with(ops).await,
-            Err(source) => self.failed(self.unread(source)).await,
+        match self.runtime.chat_data(self.scope.chat()).delete(self.scope.authority()).await {
+            Ok(()) => self.end_with(Vec::new()).await,
+            Err(source) => self.failed(RuntimeError::Commit { chat: self.chat(), source }).await,
         }
     }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::state::TurnRun;
 use crate::bot::error::RuntimeError;
-use crate::bot::people::{button_titles, recent_input};
+use crate::store::row_kinds::{BUTTON_TITLES, RECENT_INPUT};
 use crate::store::{Authority, Consistency, Expect, Op, RowKey};
 
 /// How long the latest input is retained. Telegram holds undelivered updates for as long.
@@ -40,16 +40,16 @@ pub(super) struct Album {
 
 impl TurnRun {
     pub(super) async fn recent_input(&self) -> Result<RecentInput, RuntimeError> {
-        self.read_record(&recent_input(self.scope.chat())).await
+        self.read_record(&RECENT_INPUT.of(self.scope.chat())).await
     }
 
     pub(super) async fn store_recent_input(&self, input: &RecentInput) {
-        self.write_record(recent_input(self.scope.chat()), input, INPUT_TTL_MS).await;
+        self.write_record(RECENT_INPUT.of(self.scope.chat()), input, INPUT_TTL_MS).await;
     }
 
     /// Returns the ids and titles of the chat's latest buttons whose id is not their title.
     pub(super) async fn sent_titles(&self) -> Result<Vec<(String, String)>, RuntimeError> {
-        self.read_record(&button_titles(self.scope.chat())).await
+        self.read_record(&BUTTON_TITLES.of(self.scope.chat())).await
     }
 
     /// Stores the titles of the buttons that this turn has sent, for taps that arrive without a title.
@@ -79,7 +79,7 @@ impl TurnRun {
             }
         }
         if titles != stored {
-            self.write_record(button_titles(self.scope.chat()), &titles, TITLES_TTL_MS).await;
+            self.write_record(BUTTON_TITLES.of(self.scope.chat()), &titles, TITLES_TTL_MS).await;
         }
     }
 

@@ -8,6 +8,7 @@
 //! where the replica dies right after asking.
 
 mod buttons;
+mod handoff;
 mod reply;
 mod typing;
 
@@ -74,6 +75,8 @@ pub(crate) struct Scope {
     told: AtomicBool,
     // Whether what is said waits for a write, though there is no outbox.
     holding: AtomicBool,
+    // Whether this turn leaves the conversation paused for a human handoff.
+    pauses: AtomicBool,
     // What was said and not committed; the step appends, the driver takes. One lock because both
     // sides are tasks' short critical sections.
     said: Mutex<Said>,
@@ -116,6 +119,7 @@ impl Scope {
         let (stored, told) = (Mutex::new(Stored::Known(None)), AtomicBool::new(false));
         let holding = AtomicBool::new(services.durable);
         let typing = typing::Typing::default();
+        let pauses = AtomicBool::new(false);
         Arc::new(Self {
             turn,
             message,
@@ -127,6 +131,7 @@ impl Scope {
             holding,
             said,
             typing,
+            pauses,
         })
     }
 

@@ -168,6 +168,12 @@ impl Provider for Discord {
         Pace::default().all(Rate::per_second(45))
     }
 
+    fn stored_rows(&self) -> &'static [super::StoredRows] {
+        use super::StoredRows;
+        // An interaction's row holds only a token, which expires after 15 minutes.
+        const { &[StoredRows::account("identified"), StoredRows::account("interaction:")] }
+    }
+
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {
         None
     }

@@ -126,6 +126,10 @@ impl Provider for Email {
         self.sending_max()
     }
 
+    fn stored_rows(&self) -> &'static [super::StoredRows] {
+        thread::ROWS
+    }
+
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {
         None
     }

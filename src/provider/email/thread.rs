@@ -12,8 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use super::identity::{digest, mark};
 use super::incoming::IncomingMail;
-use crate::provider::DeliverError;
 use crate::provider::link::Link;
+use crate::provider::{DeliverError, StoredRows};
+
+const THREAD: &str = "thread:";
+const EQUAL: &str = "equal:";
+/// An `equal:` row holds only mailbox positions, under the hash of an email.
+pub(super) const ROWS: &[StoredRows] =
+    &[StoredRows::per_chat(THREAD, |chat| Some(digest(&chat.chat))), StoredRows::account(EQUAL)];
 
 /// How long a correspondent is remembered.
 pub(crate) const REMEMBERED: Duration = Duration::from_secs(180 * 24 * 3_600);
@@ -54,7 +60,7 @@ pub(crate) struct Bound {
 
 impl Thread {
     pub(crate) fn row(address: &str) -> String {
-        format!("thread:{}", digest(address))
+        format!("{THREAD}{}", digest(address))
     }
 
     /// The mail of that id, else the last.
@@ -155,7 +161,7 @@ impl<'a> Rows<'a> {
         uid: u32,
         rebuilt: bool,
     ) -> Result<u32, DeliverError> {
-        let name = format!("equal:{digest}");
+        let name = format!("{EQUAL}{digest}");
         if !self.equals.contains_key(&name) {
             let equals = load(self.link, self.provider, &name).await?;
             self.equals.insert(name.clone(), equals);

@@ -7,20 +7,35 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 use super::Meta;
-use crate::provider::DeliverError;
 use crate::provider::batch::{Batch, tell_moved};
 use crate::provider::link::Link;
+use crate::provider::{DeliverError, RowOwner, StoredRows};
 use crate::types::ChatKey;
 
 /// How long an id is known after its chat had a new name last.
 const REMEMBERED: Duration = Duration::from_secs(3 * 365 * 24 * 3_600);
 /// Ids that a replica remembers.
 const KNOWN_MAX: usize = 50_000;
+/// How long it remembers them. Another replica may move or forget a chat meanwhile.
+const CACHED_FOR: Duration = Duration::from_secs(60);
+
+const USER: &str = "user:";
+pub(super) const ROWS: &[StoredRows] =
+    &[StoredRows { prefix: USER, owner: RowOwner::Alias(aliases_of) }];
+
+fn aliases_of(chat: &ChatKey) -> Option<(String, String)> {
+    let (account, name) = match &chat.participant {
+        None => chat.chat.split_once('/')?,
+        // The user's other ids belong to the private chat.
+        Some(_) => return None,
+    };
+    Some((format!("{account}/"), name.to_owned()))
+}
 
 /// Who wrote to an account, as one message has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,11 +56,15 @@ pub(crate) enum Other {
 
 /// What a replica has read: (account, id) → the name of the chat.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ChatNames(Arc<Mutex<HashMap<(String, String), String>>>);
+pub(crate) struct ChatNames(Arc<Mutex<HashMap<(String, String), CachedName>>>);
+
+/// A name, and when it was last read from the store or changed.
+type CachedName = (String, Instant);
 
 impl ChatNames {
     fn get(&self, account: &str, user: &str) -> Option<String> {
-        self.0.lock().get(&(account.to_owned(), user.to_owned())).cloned()
+        let known = self.0.lock().get(&(account.to_owned(), user.to_owned())).cloned();
+        known.filter(|(_, since)| since.elapsed() < CACHED_FOR).map(|(name, _)| name)
     }
 
     /// What was learnt last may not be kept.
@@ -54,16 +73,19 @@ impl ChatNames {
     }
 
     fn put(&self, account: &str, user: &str, name: &str) {
+        if self.get(account, user).is_some_and(|known| known == name) {
+            return;
+        }
         let mut known = self.0.lock();
         if known.len() >= KNOWN_MAX {
             known.clear();
         }
-        known.insert((account.to_owned(), user.to_owned()), name.to_owned());
+        known.insert((account.to_owned(), user.to_owned()), (name.to_owned(), Instant::now()));
     }
 }
 
 fn row(account: &str, user: &str) -> String {
-    format!("user:{account}/{user}")
+    format!("{USER}{account}/{user}")
 }
 
 impl Meta {

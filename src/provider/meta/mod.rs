@@ -251,6 +251,10 @@ impl Provider for Meta {
         Pace::default().account(account).all(all).pauses()
     }
 
+    fn stored_rows(&self) -> &'static [super::StoredRows] {
+        identity::ROWS
+    }
+
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {
         Some(Arc::new(self.clone()))
     }

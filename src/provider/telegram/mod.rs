@@ -153,6 +153,11 @@ impl Provider for Telegram {
         Pace::default().all(Rate::per_second(self.per_second)).chat(by_chat).pauses()
     }
 
+    fn keeps_message_ids_on_rekey(&self) -> bool {
+        // A supergroup numbers its messages from 1 again.
+        false
+    }
+
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {
         self.webhook.is_some().then(|| Arc::new(self.clone()) as Arc<dyn Webhook>)
     }

@@ -15,9 +15,7 @@ use sha2::{Digest, Sha256};
 
 use crate::provider::webhook::post::{ErrorBody, unavailable};
 use crate::provider::{Secret, WebhookResponse};
-use crate::store::{
-    Authority, CommitError, Consistency, Expect, Op, RowKey, Store, StoreError, Table,
-};
+use crate::store::{Authority, CommitError, Consistency, Expect, Op, RowKey, Store, StoreError};
 use crate::types::ChatAccess;
 
 /// Stored in chat keys, so it can never change. No existing application is likely to have chosen it.
@@ -98,7 +96,7 @@ pub(super) async fn issue(store: &dyn Store) -> Result<Identity, WebhookResponse
 }
 
 fn key_row() -> RowKey {
-    RowKey::new(Table::Kv, "botmesh.webchat/key")
+    crate::store::row_kinds::WEBCHAT.row("key")
 }
 
 /// The key never changes, so a local copy is current. Only its absence has to be confirmed.

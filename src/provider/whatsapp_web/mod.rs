@@ -268,6 +268,11 @@ impl Provider for WhatsAppWeb {
         received::load(&self.media, &self.media_url, file, bytes_max).await
     }
 
+    fn stored_rows(&self) -> &'static [super::StoredRows] {
+        // The client has these rows in memory, and could not decrypt a contact's messages without them.
+        const { &[super::StoredRows::account("")] }
+    }
+
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {
         None
     }

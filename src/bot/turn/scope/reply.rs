@@ -28,6 +28,9 @@ impl Scope {
         let Some((provider, platform)) = self.services.provider(channel) else {
             return Err(ReplyError::NoProvider { channel: channel.clone() });
         };
+        if content.is_question && self.services.people.person && !Box::pin(self.may_ask()).await? {
+            return Ok(());
+        }
         let answered_by = send::ask_under(platform, &content, &self.message);
         if platform.takes_as_it_is(&content) && answered_by.is_none() {
             self.remember(Speaker::Bot, &content.text);
