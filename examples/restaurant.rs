@@ -8,10 +8,10 @@ use std::time::{Duration, SystemTime};
 
 use botmesh::bot::{Access, BotBuilder, Convo, Ctx, Flow, FlowId, Next, Result, Route};
 use botmesh::content::Button;
+use botmesh::jiff::civil::{Date, Time};
+use botmesh::jiff::{ToSpan, Zoned};
 use botmesh::types::ChatKey;
 use botmesh::{Content, steps};
-use jiff::civil::Date;
-use jiff::{ToSpan, Zoned};
 use serde::{Deserialize, Serialize};
 
 const ZONE: &str = "Europe/Vienna";
@@ -32,18 +32,32 @@ const BOOKING: FlowId<Booking> = FlowId::new("booking");
 
 async fn booking(at: At, c: &mut Convo<Booking>) -> Result<Next<At>> {
     match at {
-        At::Day => c.state.day = c.ask("Which day?").one_of(next_days()?).await?,
+        At::Day => {
+            let today = today()?;
+            let is_ahead = move |day: &Date| {
+                if *day > today {
+                    Ok(())
+                } else {
+                    Err("We take bookings from tomorrow. Which day?")
+                }
+            };
+            c.state.day = c.ask("Which day?").buttons(next_days()?).date().check(is_ahead).await?;
+        }
         At::Hour => {
-            let hours = (18..22).map(|hour| (format!("{hour}:00"), hour));
-            c.state.hour = c.ask("What time?").one_of(hours).await?;
+            let is_seating = |time: &Time| match (time.hour(), time.minute()) {
+                (18..22, 0) => Ok(()),
+                _ => Err("We seat guests on the hour, from 18:00 to 21:00. What time?"),
+            };
+            let hours = (18..22).map(|hour| format!("{hour}:00"));
+            c.state.hour =
+                c.ask("What time?").buttons(hours).time().check(is_seating).await?.hour();
         }
         At::Guests => {
             let fits = |guests: &u32| match guests {
                 1..=8 => Ok(()),
                 _ => Err("We have tables for one to eight. How many guests?"),
             };
-            c.state.guests =
-                c.ask("How many guests?").parse("A number, please.").check(fits).await?;
+            c.state.guests = c.ask("How many guests?").number().check(fits).await?;
         }
         At::Name => c.state.name = c.ask("What is your name?").await?,
         At::Phone => c.state.phone = c.ask("And your phone number?").await?,
@@ -80,11 +94,11 @@ fn today() -> Result<Date> {
 }
 
 /// Returns the next seven days as buttons.
-fn next_days() -> Result<Vec<(Button, Date)>> {
+fn next_days() -> Result<Vec<Button>> {
     let today = today()?;
     let day = |n: i32| {
         let date = today.checked_add(n.days())?;
-        Ok((Button::new(date.to_string(), date.strftime("%a %-d %b").to_string()), date))
+        Ok(Button::new(date.to_string(), date.strftime("%a %-d %b").to_string()))
     };
     (1..8).map(day).collect()
 }
@@ -139,6 +153,7 @@ fn restaurant(builder: BotBuilder, staff: Option<ChatKey>) -> BotBuilder {
         })
     };
     builder
+        .time_zone(ZONE)
         .flow(flow)
         .access(Access::everybody().rate_limit(30, Duration::from_secs(60)))
         .failure_message("Something went wrong. Please call us.")
@@ -196,9 +211,9 @@ mod tests {
         let asked = ann.hears_any().await;
         let days = ann.content_of(&asked);
         let (id, title) = days.choices()[2];
-        ann.taps(title).await.hears("What time?").await.says("19:00").await;
+        ann.taps(title).await.hears("What time?").await.says("7pm").await;
         ann.hears("How many guests?").await.says("40").await;
-        ann.hears("We have tables for one to eight. How many guests?").await.says("4").await;
+        ann.hears("We have tables for one to eight. How many guests?").await.says("4 people").await;
         ann.hears("What is your name?").await.taps_in(&asked, title).await;
         ann.hears("This button is no longer active.").await.says("Ann").await;
         ann.hears("And your phone number?").await.says("+43 1").await;

@@ -203,12 +203,16 @@ pub use axum;
 pub use bot::{Bot, BotBuilder, Convo, Ctx, Flow, FlowId, Next, Result, Route};
 pub use cli::{App, main_with, run};
 pub use content::Content;
+/// The version of jiff whose types [`Ask::date`](bot::Ask::date) and [`Ask::time`](bot::Ask::time) return.
+pub use jiff;
 
 /// The manual's code: `cargo test --doc` compiles and runs it.
 #[cfg(doctest)]
 mod manual {
     #[doc = include_str!("../README.md")]
     mod readme {}
+    #[doc = include_str!("../docs/guide/answers.md")]
+    mod answers {}
     #[doc = include_str!("../docs/guide/attachments.md")]
     mod attachments {}
     #[doc = include_str!("../docs/guide/conversations.md")]

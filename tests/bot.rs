@@ -46,9 +46,11 @@ mod bot {
     mod taps_on_platforms;
     mod telegram;
     mod transports;
+    mod typed_input;
     mod undisturbed;
     mod upgrade;
     mod webhook;
+    mod webhook_bodies;
     mod whatsapp_web;
     mod whatsapp_web_content;
     mod whatsapp_web_journal;

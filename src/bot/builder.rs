@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use super::Bot;
 use super::activity::Activity;
 use super::answers::AnswerOptions;
+use super::calendar::{self, Calendar};
 use super::context::Ctx;
 use super::conversation::convo::Convo;
 use super::conversation::flow::{AnyFlow, Flow};
@@ -60,6 +61,7 @@ pub struct BotBuilder {
     flows: Vec<AnyFlow>,
     conversation_timeout: Option<Duration>,
     unload_after: Option<Duration>,
+    time_zone: Option<String>,
     jobs: Vec<(Job, Box<dyn AnyJobHandler>)>,
     scheduler: Option<Arc<dyn Coordinator>>,
     on_unknown: OnUnknown,
@@ -140,6 +142,17 @@ impl BotBuilder {
     /// [`Flow::timeout`] and [`Ask::timeout`](super::Ask::timeout) override this setting.
     pub fn conversation_timeout(mut self, timeout: Duration) -> Self {
         self.conversation_timeout = Some(timeout);
+        self
+    }
+
+    /// Sets the time zone of the bot's users to an IANA name, such as `Europe/Berlin`.
+    ///
+    /// [`Ask::date`](super::Ask::date) needs it to understand weekdays and words such as "tomorrow".
+    /// By default there is none, and the user is asked for a full date instead. Jobs have
+    /// [their own time zone](Job::zone).
+    #[doc(alias = "timezone")]
+    pub fn time_zone(mut self, zone: impl Into<String>) -> Self {
+        self.time_zone = Some(zone.into());
         self
     }
 
@@ -353,6 +366,8 @@ impl BotBuilder {
         let providers = self.check_providers(&mut faults);
         let flows = self.check_flows(&mut faults);
         self.check_routes(&mut faults);
+        let zone = self.time_zone.as_deref().map(calendar::time_zone);
+        let zone = zone.and_then(|zone| zone.map_err(|fault| faults.push(fault)).ok());
         let carriers = self.carriers(&mut faults);
         let jobs = self.check_jobs(carriers.as_ref(), &mut faults);
         let Some(carriers) = carriers.filter(|_| faults.is_empty()) else {
@@ -383,6 +398,7 @@ impl BotBuilder {
             platforms: providers.iter().map(|(id, one)| (id.clone(), one.platform())).collect(),
             providers,
             clock: carriers.coordinator.clock(),
+            calendar: Calendar { zone, clock: carriers.coordinator.clock() },
             scheduler: self.scheduler.unwrap_or_else(|| carriers.coordinator.clone()),
             store: carriers.store,
             coordinator: carriers.coordinator,

@@ -96,6 +96,7 @@
 pub(crate) mod activity;
 pub(crate) mod answers;
 pub(crate) mod builder;
+pub(crate) mod calendar;
 pub(crate) mod command;
 pub(crate) mod context;
 pub(crate) mod conversation;

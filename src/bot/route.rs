@@ -41,7 +41,8 @@ use crate::types::Message;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Route {
-    /// Matches this text, ignoring case, accents, extra whitespace and surrounding punctuation.
+    /// Matches this text, ignoring case, accents, extra whitespace, and surrounding punctuation
+    /// and emoji.
     Text(String),
     /// Matches the command `/name`, with or without arguments.
     /// [`Ctx::args`](super::context::Ctx::args) returns the arguments.

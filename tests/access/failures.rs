@@ -173,7 +173,7 @@ async fn m1_a_bad_body_is_reported_by_field_without_its_content() {
     let (_bot, base) = mount(Bot::builder().provider(WebhookProvider::new("shop"))).await;
     for (body, expected) in [
         (json!({ "id": "1", "text": "private" }), "missing field `chat`"),
-        (json!({ "id": 4711, "chat": "ann", "text": "private" }), "expected a string"),
+        (json!({ "id": [4711], "chat": "ann", "text": "private" }), "expected a string"),
     ] {
         let (status, error) = call(http().post(format!("{base}/webhooks/shop")).json(&body)).await;
         let error = error["message"].as_str().unwrap();

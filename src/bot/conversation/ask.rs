@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::convo::Convo;
 use super::core::Core;
-use super::yes_and_no;
+use super::input::{number, yes_and_no};
 use crate::bot::error::ConvoError;
 use crate::content::positions::whole_number;
 use crate::content::{Button, Content};
@@ -68,6 +68,8 @@ struct Question {
     content: Arc<Content>,
     /// Whether it accepts only its choices.
     closed: bool,
+    /// The words for yes and no, if it asks for one of them.
+    words: Option<yes_and_no::Words>,
     attempts: Option<u32>,
     exhausted: Option<Box<Content>>,
 }
@@ -110,8 +112,13 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
             let value = read(&message).ok_or(None);
             Box::pin(std::future::ready(value))
         });
-        let question =
-            Question { content: Arc::new(content), closed: false, attempts: None, exhausted: None };
+        let question = Question {
+            content: Arc::new(content),
+            closed: false,
+            words: None,
+            attempts: None,
+            exhausted: None,
+        };
         Self { convo, question, read }
     }
 }
@@ -126,12 +133,16 @@ impl<'c, S> Ask<'c, S, String> {
 
     /// Parses the answer as a `T`. If parsing fails, sends `otherwise` and waits for another
     /// answer.
+    ///
+    /// If `T` rejects the text as typed, it is parsed again with the digits of other scripts
+    /// converted to ASCII. An `f32` or `f64` must be finite. For numbers, prefer [`Ask::number`],
+    /// which also understands the separators of the user's language.
     pub fn parse<T>(self, otherwise: impl Into<String>) -> Ask<'c, S, T>
     where
         T: FromStr + Send + 'static,
     {
         let otherwise = again(otherwise);
-        self.then(move |text| text.trim().parse().map_err(|_| otherwise.clone()))
+        self.then(move |text| number::parse(&text).ok_or_else(|| otherwise.clone()))
     }
 
     /// Offers a fixed set of choices and returns the value of the selected one.
@@ -174,8 +185,10 @@ impl<'c, S> Ask<'c, S, String> {
         Ask { convo, question, read }
     }
 
-    /// Offers yes and no buttons in the user's language and returns the answer as a `bool`. English
-    /// answers are always accepted.
+    /// Offers yes and no buttons in the user's language and returns the answer as a `bool`.
+    ///
+    /// The user can also type yes or no in any of 31 languages, or send an emoji such as 👍 or ❌. An
+    /// unclear answer, such as "not sure" or "yes?", repeats the question.
     pub fn confirm(self) -> Ask<'c, S, bool> {
         let words = yes_and_no::of(self.convo.lang().as_deref());
         let [yes, no] = [true, false].map(|answer| Button::from(words.title(answer)));
@@ -183,6 +196,7 @@ impl<'c, S> Ask<'c, S, String> {
         let Self { convo, mut question, read } = self;
         question.add_buttons([yes, no]);
         question.closed = true;
+        question.words = Some(words);
         let read: Reader<bool> = Box::new(move |message| {
             let tapped = message.choice();
             let tapped = tapped.and_then(|one| shown.iter().find(|(id, _)| *id == one.id));
@@ -208,7 +222,8 @@ impl<'c, S> Ask<'c, S, String> {
         let words = yes_and_no::of(self.convo.lang().as_deref());
         let yes = (Button::from(words.title(true)), None);
         let others = others.into_iter().map(|(button, value)| (button.into(), Some(value)));
-        let Ask { convo, question, read } = self.one_of([yes].into_iter().chain(others));
+        let Ask { convo, mut question, read } = self.one_of([yes].into_iter().chain(others));
+        question.words = Some(words);
         let read: Reader<Option<T>> = Box::new(move |message| {
             let yes = as_word(&message).and_then(|text| words.read(text)) == Some(true);
             let value = read(message);
@@ -231,12 +246,42 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
         self,
         stage: impl Fn(T) -> Read<U> + Send + Sync + 'static,
     ) -> Ask<'c, S, U> {
+        self.then_with_message(move |value, _| stage(value))
+    }
+
+    /// Adds a stage that also sees the message.
+    pub(super) fn then_with_message<U: Send + 'static>(
+        self,
+        stage: impl Fn(T, &Message) -> Read<U> + Send + Sync + 'static,
+    ) -> Ask<'c, S, U> {
         let (read, stage) = (self.read, Arc::new(stage));
         let read: Reader<U> = Box::new(move |message| {
-            let (value, stage) = (read(message), stage.clone());
-            Box::pin(async move { stage(value.await?) })
+            let (value, stage) = (read(message.clone()), stage.clone());
+            Box::pin(async move { stage(value.await?, &message) })
         });
         Ask { convo: self.convo, question: self.question, read }
+    }
+
+    pub(super) fn convo(&self) -> &Convo<S> {
+        self.convo
+    }
+
+    /// Sends `text` if one of the methods before this one rejects the answer, in place of that
+    /// method's own text. An empty text repeats the question.
+    ///
+    /// ```no_run
+    /// # use botmesh::bot::{Convo, ConvoError};
+    /// # async fn step(c: &mut Convo<()>) -> Result<(), ConvoError> {
+    /// let guests: u32 = c.ask("Ile osób?").number().otherwise("Podaj liczbę, np. 4.").await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn otherwise(self, text: impl Into<String>) -> Self {
+        let (read, text) = (self.read, again(text));
+        let read: Reader<T> = Box::new(move |message| {
+            let (value, text) = (read(message), text.clone());
+            Box::pin(async move { value.await.map_err(|_| text) })
+        });
+        Self { read, ..self }
     }
 
     /// Validates the answer. If `check` returns an error, sends the error text and waits for
@@ -352,7 +397,10 @@ async fn asked<T: Send + 'static>(
         let shown = core.show(question, &asked.content)?;
         core.ask(said).await?;
         let Some(message) = core.answer(question, within).await? else { return Ok(None) };
-        let Some(message) = shown.read(message, asked.closed) else {
+        let is_hedged = message.choice().is_none()
+            && asked.words.is_some_and(|words| words.is_hedged(&message.text));
+        let message = if is_hedged { Some(message) } else { shown.read(message, asked.closed) };
+        let Some(message) = message else {
             // A tap on another message's button uses no attempt.
             said = asked.content.clone();
             continue;

@@ -68,7 +68,7 @@ impl<S> Convo<S> {
     /// # use botmesh::bot::{Convo, ConvoError};
     /// # async fn step(c: &mut Convo<u32>) -> Result<(), ConvoError> {
     /// let name: String = c.ask("Who is there?").await?;
-    /// let count: u32 = c.ask("How many?").parse("A number, please.").attempts(3).await?;
+    /// let count: u32 = c.ask("How many?").number().attempts(3).await?;
     /// let drink = c.ask("Which?").choice([("Tea", 't'), ("Coffee", 'c')]).await?;
     /// let sure = c.ask("Sure?").confirm().await?;
     /// let city = c.ask("City?").timeout(std::time::Duration::from_secs(120)).await?;

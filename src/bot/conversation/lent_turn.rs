@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use crate::bot::calendar::Calendar;
 use crate::bot::error::{ReplyError, Result};
 use crate::bot::user_state::Rows;
 use crate::clock::BootInstant;
@@ -36,6 +37,9 @@ pub(crate) trait LentTurn: Rows {
 
     /// The time.
     fn now(&self) -> BootInstant;
+
+    /// The bot's calendar.
+    fn calendar(&self) -> Calendar;
 
     /// How long a step may take.
     fn step_timeout(&self) -> Duration;

@@ -15,13 +15,13 @@ pub(crate) mod core;
 pub(crate) mod fingerprint;
 pub(crate) mod flow;
 pub(crate) mod flow_id;
+mod input;
 pub(crate) mod lent_turn;
 pub(crate) mod position;
 pub(crate) mod script;
 pub(crate) mod shown;
 pub(crate) mod steps;
 pub(crate) mod trail;
-pub(crate) mod yes_and_no;
 
 pub use ask::{Ask, Verify, Within};
 pub use convo::Convo;

@@ -52,7 +52,8 @@ pub(crate) struct BotInbox {
 
 #[async_trait]
 impl Inbox for BotInbox {
-    async fn deliver(&self, messages: Vec<Message>) -> Result<Vec<Delivered>, DeliverError> {
+    async fn deliver(&self, mut messages: Vec<Message>) -> Result<Vec<Delivered>, DeliverError> {
+        self.services.calendar.stamp(&mut messages);
         let admits = self.check(&messages)?;
         let lead = self.lead()?;
         match lead {
@@ -65,9 +66,10 @@ impl Inbox for BotInbox {
     async fn deliver_past(
         &self,
         provider: &str,
-        messages: Vec<Message>,
+        mut messages: Vec<Message>,
         cursor: Vec<u8>,
     ) -> Result<Vec<Delivered>, DeliverError> {
+        self.services.calendar.stamp(&mut messages);
         let admits = self.check(&messages)?;
         let lead = self.lead()?;
         let row = cursor_of(provider);

@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use super::drain::Drain;
 use super::live_chats::LiveChats;
 use crate::bot::activity::Activity;
+use crate::bot::calendar::Calendar;
 use crate::bot::delivery::intake::Intake;
 use crate::bot::delivery::send_state::Sender;
 use crate::bot::events::Emitter;
@@ -59,6 +60,7 @@ pub(crate) struct Services {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) coordinator: Arc<dyn Coordinator>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) calendar: Calendar,
     /// Whether other replicas may take a chat.
     pub(crate) coordinated: bool,
     /// Journal, outbox and acknowledgement by the group (guarantees G).

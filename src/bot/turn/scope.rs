@@ -21,6 +21,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use crate::bot::calendar::Calendar;
 use crate::bot::conversation::lent_turn::LentTurn;
 use crate::bot::delivery::record::OWN_KINDS;
 use crate::bot::error::{BoxError, ReplyError, RuntimeError};
@@ -479,6 +480,10 @@ impl LentTurn for Scope {
 
     fn step_timeout(&self) -> Duration {
         Self::step_timeout(self)
+    }
+
+    fn calendar(&self) -> Calendar {
+        self.services.calendar.clone()
     }
 
     fn knows_flow(&self, name: &str) -> bool {

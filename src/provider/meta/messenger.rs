@@ -92,7 +92,8 @@ impl Unpacking<'_> {
             Some(attachment) => text(attachment, "type").unwrap_or("attachment"),
             None => "text",
         };
-        let said = text(message, "text").unwrap_or_default();
+        let thumb = attachments.first().is_some_and(is_thumb).then_some("👍");
+        let said = text(message, "text").or(thumb).unwrap_or_default();
         let mut taken = Message::text(id, self.meta.chat(account, sender), said);
         taken.kind = kind.to_owned();
         let inside = |field: &str, part: &str| message.get(field).and_then(|it| it.get(part));
@@ -159,6 +160,12 @@ impl Unpacking<'_> {
             _ => {}
         }
     }
+}
+
+/// Messenger's Like button sends no emoji, but one of three sizes of a thumbs-up sticker.
+fn is_thumb(attachment: &Value) -> bool {
+    let id = attachment.pointer("/payload/sticker_id").and_then(Value::as_u64);
+    matches!(id, Some(369_239_263_222_822 | 369_239_343_222_814 | 369_239_383_222_810))
 }
 
 /// What was attached, in the form that is the same everywhere. It is loaded by its address.

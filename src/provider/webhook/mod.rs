@@ -16,6 +16,7 @@
 
 mod access;
 pub(crate) mod files;
+mod lenient;
 mod list;
 pub(crate) mod mapping;
 pub(crate) mod outward;

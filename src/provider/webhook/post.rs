@@ -5,44 +5,88 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::content::{Choice, Contact, File, Location, Media, Received};
+use super::lenient;
+use crate::content::{Choice, Contact, File, Location, MediaKind, Received};
 use crate::provider::json::{expected, mended};
 use crate::provider::link::Link;
 use crate::provider::{DeliverError, WebhookRequest, WebhookResponse};
 use crate::types::{ChatKey, Message};
 
-/// The JSON body of a message posted to a webhook.
+/// The JSON body of a message posted to a webhook. Each field may be a string or a number.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Posted {
     /// The message id chosen by the sender. Messages are deduplicated by id.
+    #[serde(deserialize_with = "lenient::text")]
     pub id: String,
     /// The chat id.
+    #[serde(deserialize_with = "lenient::text")]
     pub chat: String,
     /// In a group chat, the participant who sent the message.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "lenient::optional")]
     pub participant: Option<String>,
-    /// The message text.
+    /// The message text. It is empty if the body has `null`.
+    #[serde(deserialize_with = "lenient::or_empty")]
     pub text: String,
 }
 
 /// A [`Posted`] with what it may hold besides text, in the form in which replies have it.
 #[derive(Deserialize)]
 struct FullPost {
+    #[serde(deserialize_with = "lenient::text")]
     id: String,
+    #[serde(deserialize_with = "lenient::text")]
     chat: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "lenient::optional")]
     participant: Option<String>,
-    text: String,
+    /// `None` if the field is missing.
+    #[serde(default, deserialize_with = "lenient::or_empty")]
+    text: Option<String>,
     #[serde(default)]
     lang: Option<String>,
     #[serde(default)]
     choice: Option<PostedChoice>,
     #[serde(default)]
-    media: Option<Media>,
+    media: Option<PostedMedia>,
     #[serde(default)]
-    location: Option<Location>,
+    location: Option<PostedLocation>,
     #[serde(default)]
-    contact: Option<Contact>,
+    contact: Option<PostedContact>,
+}
+
+#[derive(Deserialize)]
+struct PostedChoice {
+    #[serde(deserialize_with = "lenient::text")]
+    id: String,
+    #[serde(default, deserialize_with = "lenient::or_empty")]
+    title: String,
+}
+
+#[derive(Deserialize)]
+struct PostedMedia {
+    kind: MediaKind,
+    url: Option<String>,
+    #[serde(default, deserialize_with = "lenient::optional")]
+    id: Option<String>,
+    #[serde(default, deserialize_with = "lenient::optional")]
+    name: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct PostedLocation {
+    #[serde(deserialize_with = "lenient::degrees")]
+    latitude: f64,
+    #[serde(deserialize_with = "lenient::degrees")]
+    longitude: f64,
+    name: Option<String>,
+    address: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct PostedContact {
+    #[serde(deserialize_with = "lenient::or_empty")]
+    name: String,
+    #[serde(default, deserialize_with = "lenient::or_empty")]
+    phone: String,
 }
 
 /// A tapped button, with its question's token if the client returns it.
@@ -63,9 +107,28 @@ impl FullPost {
             file.name = media.name;
             Some(Received::File(file))
         });
-        let location = self.location.take().map(Received::Location);
-        let contact = self.contact.take().map(Received::Contact);
+        let location = self.location.take().map(|posted| {
+            let PostedLocation { latitude, longitude, name, address } = posted;
+            Received::Location(Location { latitude, longitude, name, address })
+        });
+        let contact =
+            self.contact.take().map(|one| Received::Contact(Contact::new(one.name, one.phone)));
         choice.or(file).or(location).or(contact).unwrap_or(Received::Text)
+    }
+
+    /// Returns the message's text. A body with neither a text nor other content probably has a misspelled field.
+    fn text(&mut self, received: &Received) -> Result<String, WebhookResponse> {
+        match (self.text.take(), received) {
+            (Some(text), _) if !text.is_empty() => Ok(text),
+            (_, Received::Choice(Choice { id, title })) => {
+                Ok(if title.is_empty() { id } else { title }.clone())
+            }
+            (None, Received::Text) => {
+                let why = "invalid body: missing field `text`; use null for a message without text";
+                Err(ErrorBody::new("undecodable", why).at(400))
+            }
+            _ => Ok(String::new()),
+        }
     }
 }
 
@@ -148,12 +211,16 @@ pub(crate) async fn take_post_if(
     };
     let question = posted.choice.as_mut().and_then(|choice| choice.question.take());
     let received = posted.received();
+    let text = match posted.text(&received) {
+        Ok(text) => text,
+        Err(response) => return response,
+    };
     let mut chat = ChatKey::new(channel, posted.chat);
     chat.participant = posted.participant;
     if let Err(response) = allow(&chat) {
         return response;
     }
-    let mut message = Message::text(posted.id, chat, posted.text);
+    let mut message = Message::text(posted.id, chat, text);
     message.lang = posted.lang;
     let mut message = message.with_received(&received);
     if let Some(token) = question.filter(|token| !token.is_empty()) {
@@ -200,7 +267,8 @@ pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, WebhookRespo
 }
 
 fn decode_exactly<T: DeserializeOwned>(body: &[u8]) -> Result<T, WebhookResponse> {
-    let mut json_body = serde_json::Deserializer::from_slice(body);
+    let body = lenient::with_exact_integers(body);
+    let mut json_body = serde_json::Deserializer::from_slice(&body);
     let decoded = serde_path_to_error::deserialize(&mut json_body)
         .map_err(|error| undecodable(&error.path().to_string(), error.inner()))?;
     json_body.end().map_err(|error| undecodable(".", &error))?;
