@@ -19,6 +19,7 @@ mod bot {
     mod email;
     mod events;
     mod eviction;
+    mod fair_sending;
     mod files;
     mod gestures;
     mod handoff;
@@ -37,6 +38,7 @@ mod bot {
     mod people;
     mod platform_faults;
     mod questions;
+    mod rate_limit_scope;
     mod rekey;
     mod reminders;
     mod sends;

@@ -256,6 +256,8 @@ impl BotHandle {
         let content = self.prepared(&chat.channel, content).await?;
         let admit =
             record::admit(&record::post(id, chat.clone(), &content)).map_err(PostError::Invalid)?;
+        // The semaphore is never closed.
+        let _permit = self.services.sender.post_commits.acquire().await.ok();
         self.services.store.commit(Authority::Nobody, vec![Op::Post(admit)]).await?;
         Ok(())
     }

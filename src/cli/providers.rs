@@ -63,12 +63,24 @@ fn absent(table: &ProviderTable, feature: &str) -> Made {
     )))
 }
 
+/// Reads the account's rate limit.
+#[cfg(any(feature = "discord", feature = "meta", feature = "telegram"))]
+fn per_second(table: &mut ProviderTable) -> Result<Option<u32>, Error> {
+    let Some(text) = table.take("per_second")? else { return Ok(None) };
+    text.parse().map(Some).map_err(|_| {
+        table.fault(format!("`per_second` is {text:?}; use a whole number of messages, such as 20"))
+    })
+}
+
 #[cfg(feature = "telegram")]
 fn telegram(table: &mut ProviderTable) -> Made {
     let mut telegram =
         crate::provider::telegram::Telegram::new(table.id.clone(), table.need("token")?);
     if let Some(url) = table.take_nonempty("base_url")? {
         telegram = telegram.base_url(url);
+    }
+    if let Some(messages) = per_second(table)? {
+        telegram = telegram.per_second(messages);
     }
     match table.take("channel_posts")?.as_deref() {
         None | Some("false") => {}
@@ -96,6 +108,9 @@ fn discord(table: &mut ProviderTable) -> Made {
     if let Some(url) = table.take_nonempty("base_url")? {
         discord = discord.base_url(url);
     }
+    if let Some(messages) = per_second(table)? {
+        discord = discord.per_second(messages);
+    }
     Ok(Arc::new(discord))
 }
 
@@ -115,6 +130,9 @@ mod meta {
         meta = meta.account(table.need("account")?, table.need("access_token")?);
         if let Some(url) = table.take_nonempty("base_url")? {
             meta = meta.base_url(url);
+        }
+        if let Some(messages) = super::per_second(table)? {
+            meta = meta.per_second(messages);
         }
         Ok(Arc::new(meta))
     }
@@ -296,6 +314,18 @@ mod tests {
     }
 
     #[test]
+    fn z5_the_file_sets_the_rate_of_an_account() {
+        let meta =
+            "app_secret = \"a\"\nverify_token = \"v\"\naccount = \"1\"\naccess_token = \"t\"";
+        let token = "token = \"1:t\"";
+        for (kind, rest) in [("whatsapp", meta), ("telegram", token), ("discord", token)] {
+            let providers = read(&format!("[providers.{kind}]\nper_second = 20\n{rest}")).unwrap();
+            let pace = providers[0].pace(&crate::types::ChatKey::new(kind, "1/2"));
+            assert_eq!(pace.all, Some(crate::provider::Rate::per_second(20)), "{kind}");
+        }
+    }
+
+    #[test]
     fn o10_a_provider_that_lacks_something_says_what_and_where() {
         for (text, parts) in [
             ("[providers.telegram]\n", ["line 1", "`token` is missing"]),
@@ -307,6 +337,10 @@ mod tests {
             (
                 "[providers.telegram]\ntoken = \"1\"\ntokken = \"2\"",
                 ["line 3", "unknown setting `tokken`"],
+            ),
+            (
+                "[providers.telegram]\ntoken = \"1\"\nper_second = -1",
+                ["`per_second` is \"-1\"", "such as 20"],
             ),
             ("[providers.fax]\n", ["`fax`", "set `kind` to one of telegram"]),
             ("providers = 7", ["line 1", "[providers.telegram]"]),

@@ -50,6 +50,8 @@ use crate::clock::BootInstant;
 use crate::content::{Content, File, Platform};
 use crate::types::{ChatKey, Fence, Message};
 
+#[cfg(any(feature = "email", feature = "meta"))]
+mod account_pauses;
 #[cfg(feature = "tls")]
 #[cfg_attr(
     not(all(feature = "discord", feature = "meta", feature = "telegram")),
@@ -103,6 +105,7 @@ pub use hook::Webhook;
 pub use lease::SendLease;
 pub(crate) use lease::Until;
 pub use link::{Inbox, Link, Notice};
+pub(crate) use pace::{ACCOUNT_EVIDENCE, Priority};
 pub use pace::{Pace, Rate};
 pub use receipt::{Receipt, ReceiptState};
 pub use reply::{Body, Reply, room};

@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::Priority;
 use crate::content::{Content, Platform};
 use crate::store::OutboxEntry;
 use crate::types::ChatKey;
@@ -64,20 +65,31 @@ pub(crate) struct ContentBody {
     body: Body,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content: Option<Box<Content>>,
+    /// Read by [`Priority::stored_in`]. Earlier releases ignore it.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    priority: Option<Priority>,
 }
 
 impl ContentBody {
     /// What is said on that platform. A program is told the text as it was said, by whichever version.
     pub(crate) fn new(content: Content, participant: Option<String>, platform: &Platform) -> Self {
         match content.is_plain() {
-            true => Self { body: Body { text: content.text, participant }, content: None },
+            true => Self {
+                body: Body { text: content.text, participant },
+                content: None,
+                priority: None,
+            },
             false => {
                 let as_said = platform.program && !content.text.is_empty();
                 let text = if as_said { content.text.clone() } else { content.to_text() };
                 let body = Body { text, participant };
-                Self { body, content: Some(Box::new(content)) }
+                Self { body, content: Some(Box::new(content)), priority: None }
             }
         }
+    }
+
+    pub(crate) fn with_priority(self, priority: Priority) -> Self {
+        Self { priority: Some(priority).filter(|priority| *priority != Priority::Reply), ..self }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -88,12 +100,12 @@ impl ContentBody {
     /// As [`Body::decode`].
     pub(crate) fn decode(bytes: &[u8]) -> Self {
         let whole = serde_json::from_slice(bytes);
-        whole.unwrap_or_else(|_| Self { body: Body::decode(bytes), content: None })
+        whole.unwrap_or_else(|_| Self { body: Body::decode(bytes), content: None, priority: None })
     }
 
     /// Whom it answers, all of it as text, and what was said.
     pub(crate) fn into_parts(self) -> (Option<String>, String, Content) {
-        let Self { body: Body { text, participant }, content } = self;
+        let Self { body: Body { text, participant }, content, .. } = self;
         let content = content.map_or_else(|| Content::text(text.clone()), |content| *content);
         (participant, text, content)
     }

@@ -34,6 +34,7 @@ pub struct GraphApi {
     calls: Arc<Mutex<Vec<Call>>>,
     faults: Arc<Mutex<Faults>>,
     files: Files,
+    usage: Arc<Mutex<Option<String>>>,
     _server: Arc<Server>,
 }
 
@@ -62,13 +63,21 @@ impl GraphApi {
             .route("/v23.0/{account}/messages", axum::routing::post(take))
             .with_state((Arc::clone(&calls), Arc::clone(&faults)))
             .merge(media);
+        let usage = Arc::default();
+        let app =
+            app.layer(axum::middleware::map_response_with_state(Arc::clone(&usage), with_usage));
         let server = tokio::spawn(async move { drop(axum::serve(listener, app).await) });
-        Self { url, calls, faults, files, _server: Arc::new(Server(server)) }
+        Self { url, calls, faults, files, usage, _server: Arc::new(Server(server)) }
     }
 
     /// The next call is refused like this.
     pub fn fail_next(&self, status: u16, error: Value, retry_after_s: Option<u64>) {
         self.faults.lock().push_back((status, json!({ "error": error }), retry_after_s));
+    }
+
+    /// Sets the `X-Business-Use-Case-Usage` header of the next response.
+    pub fn report_usage(&self, header: String) {
+        *self.usage.lock() = Some(header);
     }
 
     /// What bots gave it to show.
@@ -124,6 +133,16 @@ fn fault(body: &Value) -> Option<&'static str> {
         }
         () => None,
     }
+}
+
+async fn with_usage(
+    State(usage): State<Arc<Mutex<Option<String>>>>,
+    mut response: Response,
+) -> Response {
+    if let Some(usage) = usage.lock().take() {
+        response.headers_mut().insert("x-business-use-case-usage", usage.parse().unwrap());
+    }
+    response
 }
 
 fn admitted(headers: &HeaderMap) -> bool {

@@ -360,6 +360,7 @@ impl BotInbox {
                     ));
                 }
             };
+            self.services.sender.gates.user_waits(taking.chat());
             // Dropped here, as with a caller who has gone, it is not taken.
             let ticket = self.services.coordinator.take_ticket(taking.chat()).await;
             let ticket = ticket.map_err(|error| unavailable(error.to_string()))?;

@@ -7,7 +7,8 @@
 //! | `later` | keeps messages whose chat has no room |
 //! | `record` | a message as it is journaled |
 //! | `files` | pictures and documents that a bot says |
-//! | `gate` | when a message may go out, as far as its account is concerned |
+//! | `gate` | applies the platform's rate limits, and lets urgent messages go first |
+//! | `priority` | decides which messages are urgent |
 //! | `outbox` | sends what turns have committed, in order, once |
 //! | `tagged`, `tag_rows`, `tags` | edit and delete the messages that a tag covers |
 //! | `drafts` | finds the edits that need not be sent |
@@ -26,6 +27,7 @@ pub(crate) mod gate;
 pub(crate) mod intake;
 pub(crate) mod later;
 pub(crate) mod outbox;
+pub(crate) mod priority;
 pub(crate) mod record;
 pub(crate) mod seen;
 pub(crate) mod send;

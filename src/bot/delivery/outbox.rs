@@ -10,16 +10,22 @@
 //! command of this replica to share a log entry with. So long a crash may come after the provider
 //! took it: what is in doubt is still one entry a room, but more often than if it were recorded at
 //! once.
+//!
+//! A room that has to wait for a rate limit holds only its [`Place`] at the gate. It reads its outbox again when its
+//! slot comes or an entry is added, because a new reply raises the room's priority.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tokio::sync::Notify;
+
 use super::backlog::{LATE, TrackedRoom};
 use super::drafts::Drafts;
-use super::gate;
+use super::gate::{Blocked, Place};
+use super::priority;
 use super::send::{Tries, back_off, hand_over};
-use super::send_state::Sender;
+use super::send_state::{RoomTask, Sender};
 use super::undelivered;
 use super::unsent::{self, Page};
 use crate::bot::error::{ReplyError, RuntimeError};
@@ -27,7 +33,7 @@ use crate::bot::events::Event;
 use crate::bot::options::OnUnknown;
 use crate::bot::runtime::services::{Phase, Services};
 use crate::content::Content;
-use crate::provider::{Body, ContentBody, Delivery, Provider, SendError};
+use crate::provider::{Body, ContentBody, Delivery, Priority, Provider, SendError};
 use crate::store::OutboxEntry;
 use crate::types::{ChatKey, Fence, Incarnation, hidden};
 
@@ -37,11 +43,15 @@ const MARK_WITHIN: Duration = Duration::from_millis(200);
 impl Sender {
     /// The room has something to send.
     pub(crate) fn ready(services: &Arc<Services>, room: String) {
-        if services.sender.rooms.lock().insert(room.clone(), true).is_some() {
-            return; // A task is at it and will look again.
+        let mut rooms = services.sender.rooms.lock();
+        if let Some(task) = rooms.get_mut(&room) {
+            task.again = true;
+            return task.wake.notify_one();
         }
-        let task = sending(services.clone(), room);
-        services.tasks.spawn(task);
+        let wake = Arc::new(Notify::new());
+        rooms.insert(room.clone(), RoomTask { again: true, wake: wake.clone() });
+        drop(rooms);
+        services.tasks.spawn(sending(services.clone(), room, wake));
     }
 
     /// Takes on the outboxes that others have left to this replica. `false` if only events tell of them.
@@ -64,11 +74,13 @@ enum Pass {
     More,
     /// Try again after this.
     Wait(Duration),
+    /// The next entry is waiting for a rate limit.
+    Queued,
     /// Not ours, or no session, or stopping.
     GiveUp,
 }
 
-async fn sending(services: Arc<Services>, room: String) {
+async fn sending(services: Arc<Services>, room: String, wake: Arc<Notify>) {
     let chat = room.parse::<ChatKey>().ok();
     let provider = chat.as_ref().and_then(|chat| services.providers.get(&chat.channel));
     let Some((chat, provider)) = chat.zip(provider) else {
@@ -77,16 +89,30 @@ async fn sending(services: Arc<Services>, room: String) {
     };
     let (at_once, mut tries) = (services.sender.at_once(&room), Tries::default());
     let backlog = services.sender.backlog.track(&chat.channel);
+    let mut place = Place::new(Priority::Reply, wake);
     loop {
         let mut sessions = services.sender.sessions();
         services.sender.looking(&room);
         let pass = {
             // The semaphore is never closed.
             let _permit = at_once.acquire().await.ok();
-            pass(&services, provider.as_ref(), (&room, &chat), &mut tries, &backlog).await
+            pass(&services, provider.as_ref(), (&room, &chat), (&mut tries, &mut place), &backlog)
+                .await
         };
         match pass {
+            Pass::Queued => {
+                let is_leaving = tokio::select! {
+                    biased;
+                    () = left_to_others(&services, &chat.channel, place.priority) => true,
+                    _ = sessions.changed() => false,
+                    () = place.woken() => false,
+                };
+                if is_leaving && services.sender.done(&room) {
+                    return;
+                }
+            }
             Pass::Wait(wait) => {
+                place.leave();
                 backlog.warn_if_late(services.clock.now(), wait);
                 let until = services.clock.now() + wait;
                 tokio::select! {
@@ -104,11 +130,26 @@ async fn sending(services: Arc<Services>, room: String) {
             Pass::More => {}
             // Named again meanwhile, perhaps for the next session: look again rather than lose it.
             Pass::Empty | Pass::GiveUp => {
+                place.leave();
                 if services.sender.done(&room) {
                     return;
                 }
             }
         }
+    }
+}
+
+/// Resolves when a queued message should be left to the next owner of its outbox. A backlog of reminders must not delay
+/// a shutdown or a drain, because no replica receives the provider's messages in the meantime.
+async fn left_to_others(services: &Services, provider: &str, priority: Priority) {
+    if priority == Priority::Reply || !services.coordinated {
+        return services.reached(Phase::Cutting).await;
+    }
+    let is_elected = services.leads.borrow().contains_key(provider);
+    tokio::select! {
+        biased;
+        () = services.reached(Phase::Closing) => {}
+        () = services.drain.becomes(true), if is_elected => {}
     }
 }
 
@@ -120,7 +161,7 @@ async fn pass(
     services: &Arc<Services>,
     provider: &dyn Provider,
     (room, chat): (&str, &ChatKey),
-    tries: &mut Tries,
+    (tries, place): (&mut Tries, &mut Place),
     backlog: &TrackedRoom<'_>,
 ) -> Pass {
     let Some(me) = services.coordinator.incarnation() else { return Pass::GiveUp };
@@ -140,6 +181,7 @@ async fn pass(
         // Recorded before the next goes out: one at most is in doubt.
         return mark(services, room, number, me).await.unwrap_or(Pass::More);
     }
+    place.priority = priority::of_outbox(&entries, is_all);
     let last = entries.last().filter(|_| is_all).map(|entry| entry.number);
     let (drafts, mut skipped) = (Drafts::new(services, chat, &entries), None);
     for (at, entry) in entries.iter().enumerate() {
@@ -164,11 +206,14 @@ async fn pass(
         let sent = match doubtful && services.on_unknown == OnUnknown::Drop {
             true => Sent::Yes,
             // Boxed: it is most of this future, and many passes find nothing to send.
-            false => Box::pin(send(services, provider, chat, entry, me, tries, backlog)).await,
+            false => {
+                Box::pin(send(services, provider, chat, entry, me, (tries, place), backlog)).await
+            }
         };
         match sent {
             Sent::Yes => backlog.sent(),
             Sent::Later(wait) => return Pass::Wait(wait),
+            Sent::Queued => return Pass::Queued,
             Sent::Lost => return Pass::GiveUp,
         }
         if Some(entry.number) == last {
@@ -255,6 +300,7 @@ async fn mark(services: &Services, room: &str, up_to: u64, me: Incarnation) -> O
 enum Sent {
     Yes,
     Later(Duration),
+    Queued,
     Lost,
 }
 
@@ -264,19 +310,21 @@ async fn send(
     chat: &ChatKey,
     entry: &OutboxEntry,
     me: Incarnation,
-    tries: &mut Tries,
+    (tries, place): (&mut Tries, &mut Place),
     backlog: &TrackedRoom<'_>,
 ) -> Sent {
     if services.phase() >= Phase::Cutting {
         return Sent::Lost;
     }
-    if let Err(gate::Shut { wait, .. }) = gate::pass(services, provider, chat).await {
-        return if services.phase() >= Phase::Cutting { Sent::Lost } else { Sent::Later(wait) };
-    }
+    let (participant, text, content) = ContentBody::decode(&entry.body).into_parts();
+    let _permit = match place.enter(services, provider, chat, &content) {
+        Ok(permit) => permit,
+        Err(Blocked::Queued) => return Sent::Queued,
+        Err(Blocked::Closed(wait)) => return Sent::Later(wait),
+    };
     // Asked at every act: a session that was given up sends nothing more, also where there is
     // another.
     let Some(deadline) = services.coordinator.valid_until(me) else { return Sent::Lost };
-    let (participant, text, content) = ContentBody::decode(&entry.body).into_parts();
     let delivery = Delivery {
         id: entry.id.clone(),
         chat: ChatKey { participant, ..chat.clone() },

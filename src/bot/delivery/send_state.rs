@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use foldhash::{HashMap, HashSet};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 use super::backlog::Backlog;
 use super::gate::Gates;
@@ -16,11 +16,24 @@ use crate::watch;
 const SENT_KNOWN_MAX: usize = 50_000;
 /// Rooms sent to at once, of each provider: one whose sends hang keeps no other back.
 const ROOMS_AT_ONCE_MAX: usize = 1024;
+/// Posts that are being committed at once, and posts whose turn is running at once. Further posts wait outside the
+/// queues that users' messages pass through.
+const POSTS_AT_ONCE_MAX: usize = 512;
+
+/// The task that sends a room's replies.
+pub(crate) struct RoomTask {
+    /// Whether the room became ready again since the task last read it.
+    pub(crate) again: bool,
+    /// Wakes the task while it waits for a rate limit.
+    pub(crate) wake: Arc<Notify>,
+}
 
 /// The rooms being sent to.
 pub(crate) struct Sender {
-    // Room → whether it became ready again since its task last looked.
-    pub(crate) rooms: Mutex<HashMap<String, bool>>,
+    pub(crate) rooms: Mutex<HashMap<String, RoomTask>>,
+    // One permit for each post that is being committed, and for each running turn of a post.
+    pub(crate) post_commits: Semaphore,
+    pub(crate) post_turns: Arc<Semaphore>,
     // Room → how far it was sent, so that a search need not go through what stays listed. Only rooms that
     // were searched are here. Bounded: emptied when full, which costs the next searches a longer look.
     sent: Mutex<HashMap<String, u64>>,
@@ -44,7 +57,21 @@ impl Default for Sender {
         let (doubtful, in_doubt) = (Mutex::default(), AtomicBool::new(false));
         let (at_once, sessions) = (Mutex::default(), watch::channel(0).0);
         let (gates, backlog) = (Gates::default(), Backlog::default());
-        Self { rooms, sent, unmarked, doubtful, in_doubt, at_once, gates, backlog, sessions }
+        let post_commits = Semaphore::new(POSTS_AT_ONCE_MAX);
+        let post_turns = Arc::new(Semaphore::new(POSTS_AT_ONCE_MAX));
+        Self {
+            rooms,
+            post_commits,
+            post_turns,
+            sent,
+            unmarked,
+            doubtful,
+            in_doubt,
+            at_once,
+            gates,
+            backlog,
+            sessions,
+        }
     }
 }
 
@@ -88,8 +115,8 @@ impl Sender {
 
     /// The task is about to look: what becomes ready after this makes it look again.
     pub(crate) fn looking(&self, room: &str) {
-        if let Some(again) = self.rooms.lock().get_mut(room) {
-            *again = false;
+        if let Some(task) = self.rooms.lock().get_mut(room) {
+            task.again = false;
         }
     }
 
@@ -132,7 +159,7 @@ impl Sender {
     /// Ends the room's task unless the room became ready again.
     pub(crate) fn done(&self, room: &str) -> bool {
         let mut rooms = self.rooms.lock();
-        if rooms.get(room).copied().unwrap_or(false) {
+        if rooms.get(room).is_some_and(|task| task.again) {
             return false;
         }
         rooms.remove(room);

@@ -125,6 +125,8 @@ pub(crate) async fn say_due(handle: &BotHandle) -> Result<Option<Duration>, Post
                 return Ok(Some(Duration::from_millis(wait)));
             }
             say(handle, (row, content), due, key).await?;
+            // An in-memory store never waits, so this loop would otherwise keep its thread from handling users.
+            tokio::task::coop::consume_budget().await;
         }
         if page.len() < PAGE {
             return Ok(None);

@@ -13,6 +13,7 @@ use super::transports::{leading, providing};
 use super::{Runtime, eviction, turn_loop};
 use crate::bot::delivery::admission;
 use crate::bot::delivery::admission::BotInbox;
+use crate::bot::delivery::priority::OF_FAILURE;
 use crate::bot::delivery::send::back_off;
 use crate::bot::delivery::send_state::Sender;
 use crate::bot::error::BotError;
@@ -254,8 +255,6 @@ fn on_coordinator_event(runtime: &Arc<Runtime>, event: CoordinatorEvent) {
     }
 }
 
-/// What begins the id of a message that tells a user of a failure.
-const OF_FAILURE: &str = "failed-";
 /// How often that is tried to be said.
 const TELL_TRIES_MAX: u32 = 5;
 

@@ -8,6 +8,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::Runtime;
 use super::interrupted::{pause, share};
 use super::services::Phase;
+use crate::bot::delivery::record::KIND_POST;
 use crate::bot::error::RuntimeError;
 use crate::bot::turn::scope::{Cause, Scope};
 use crate::bot::turn::state::TurnRun;
@@ -51,13 +52,23 @@ async fn journaled_turn(
     runtime: Arc<Runtime>,
     turn: Turn,
     record: JournalRecord,
-    permits: Vec<OwnedSemaphorePermit>,
+    mut permits: Vec<OwnedSemaphorePermit>,
 ) {
     let attempt = record.attempts.saturating_add(1);
     match serde_json::from_slice::<Message>(&record.body) {
         Ok(mut message) => {
             // It may have come under a key that the chat has no more (guarantee B2).
             message.chat.clone_from(turn.key());
+            if message.kind == KIND_POST && attempt == 1 {
+                // Thousands of posts can be granted at once. They wait in a separate queue, so users do not.
+                permits.clear();
+                permits.extend(tokio::select! {
+                    biased;
+                    permit = runtime.sender.post_turns.clone().acquire_owned() => permit.ok(),
+                    _ = turn.lost() => return,
+                    () = runtime.reached(Phase::Cutting) => return,
+                });
+            }
             work(runtime, turn, message, (attempt, permits), Cause::Journaled).await;
         }
         Err(error) => {

@@ -121,6 +121,9 @@ pub(crate) struct TurnsArgs {
     /// Measure messages through a bot
     #[arg(long)]
     pub(crate) messages: bool,
+    /// Measure reply latency while 10,000 reminders are due; runs only if requested
+    #[arg(long)]
+    pub(crate) reminders: bool,
     /// Duration of each measurement in seconds
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=50))]
     pub(crate) seconds: u32,

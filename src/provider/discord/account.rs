@@ -39,6 +39,7 @@ pub struct Discord {
     pub(crate) base_url: String,
     pub(crate) intents: u64,
     pub(crate) identify_every: Duration,
+    pub(crate) per_second: u32,
     pub(crate) client: ApiClient,
     pub(crate) limits: Arc<Limits>,
     pub(crate) interactions: Arc<Interactions>,
@@ -62,6 +63,8 @@ impl Discord {
             base_url: API.to_owned(),
             intents: intents::GUILD_MESSAGES | intents::DIRECT_MESSAGES | intents::MESSAGE_CONTENT,
             identify_every: IDENTIFY_EVERY,
+            // Discord allows 50 requests per second, and not all of them are messages.
+            per_second: 45,
             client: ApiClient::new(),
             limits: Arc::default(),
             interactions: Arc::default(),
@@ -93,6 +96,15 @@ impl Discord {
     #[must_use]
     pub fn identify_every(mut self, pause: Duration) -> Self {
         self.identify_every = pause;
+        self
+    }
+
+    /// Sets the maximum number of messages sent per second. Defaults to 45. Raise it only if
+    /// Discord has raised your bot's global rate limit. Zero disables this limit.
+    #[doc(alias("rate limit"))]
+    #[must_use]
+    pub fn per_second(mut self, messages: u32) -> Self {
+        self.per_second = messages;
         self
     }
 

@@ -29,7 +29,8 @@ impl Discord {
             return Ok(None);
         }
         let path = format!("/channels/{channel}/messages/{message}");
-        let route = Route { by: channel, shared: true };
+        let by = format!("{} {channel}", if content.is_some() { "edit" } else { "delete" });
+        let route = Route { by: &by, shared: true };
         match self.change(&path, route, content).await {
             Ok(_) => Ok(Some(sent.clone())),
             Err(RestError::Said { status: 404, .. }) => Ok(None),

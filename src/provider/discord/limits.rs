@@ -66,8 +66,10 @@ impl Limits {
         let told = said.get("retry_after").and_then(Value::as_f64);
         let told = told.or_else(|| header("retry-after")?.parse().ok());
         let wait = told.and_then(seconds).unwrap_or(WAIT_USUAL).max(WAIT_MIN);
-        // What is not the API's own answer comes from what shuts out whole addresses.
-        let all = said.get("global").and_then(Value::as_bool).unwrap_or(!said.is_object())
+        // A 429 that names no scope comes from the proxy that blocks whole addresses, even if its body is JSON.
+        let scope = header("x-ratelimit-scope");
+        let all = said.get("global").and_then(Value::as_bool).unwrap_or(scope.is_none())
+            || scope == Some("global")
             || header("x-ratelimit-global") == Some("true");
         self.shut(route, all, now + wait, now);
         Some(wait)

@@ -163,9 +163,11 @@ impl Provider for Discord {
     }
 
     fn pace(&self, _chat: &ChatKey) -> Pace {
-        // 50 calls a second are the limit of the whole bot, and not all are messages. Each channel's own is
-        // learnt from the answers.
-        Pace::default().all(Rate::per_second(45))
+        // The limits of each route are learned from the responses.
+        match self.per_second {
+            0 => Pace::default(),
+            messages => Pace::default().all(Rate::per_second(messages)),
+        }
     }
 
     fn stored_rows(&self) -> &'static [super::StoredRows] {

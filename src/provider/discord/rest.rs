@@ -126,7 +126,9 @@ impl Discord {
         if !is_id(channel) {
             return Ok(());
         }
-        let route = Route { by: channel, shared: true };
+        // Discord limits these routes separately, so they must not delay the channel's messages.
+        let by = format!("{method} gesture {channel}");
+        let route = Route { by: &by, shared: true };
         let made = self.call(method, &path, route, None, PATIENCE).await;
         made.map(drop).map_err(send_error)
     }

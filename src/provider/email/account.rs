@@ -13,6 +13,7 @@ use super::incoming::{IncomingMail, Parsed};
 use super::server::Server;
 use super::thread::{Bound, Rows};
 use crate::provider::DeliverError;
+use crate::provider::account_pauses::AccountPauses;
 use crate::provider::batch::BadItem;
 use crate::provider::link::{Link, Notice};
 use crate::types::ChatKey;
@@ -77,6 +78,7 @@ pub struct Email {
     pub(crate) patience: Option<Duration>,
     pub(crate) bytes_max: usize,
     pub(crate) bound: Bound,
+    pub(crate) pauses: AccountPauses,
     /// The link of the last run, for what comes from elsewhere and for what is sent.
     pub(crate) link: Arc<Mutex<Option<Link>>>,
 }
@@ -113,6 +115,7 @@ impl Email {
             patience: None,
             bytes_max: 10 * 1024 * 1024,
             bound: Bound { most: 10, within: Duration::from_secs(120) },
+            pauses: AccountPauses::default(),
             link: Arc::default(),
         })
     }

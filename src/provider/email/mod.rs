@@ -54,7 +54,7 @@ use bytes::Bytes;
 
 use super::link::Link;
 use super::{
-    Capabilities, Closed, Delivery, FileError, Provider, ProviderError, SendError, SendLease,
+    Capabilities, Closed, Delivery, FileError, Pace, Provider, ProviderError, SendError, SendLease,
     SentId, Webhook,
 };
 use crate::content::{Content, File, Kind, MEDIA, Platform};
@@ -120,6 +120,11 @@ impl Provider for Email {
         bytes_max: u64,
     ) -> Result<Bytes, FileError> {
         self.load(file, bytes_max).await
+    }
+
+    fn pace(&self, _chat: &ChatKey) -> Pace {
+        // Mail servers limit each client's connections, so reminders must leave some for replies.
+        Pace { pause: self.pauses.latest(""), background_max: Some(8), ..Pace::default() }
     }
 
     fn send_timeout(&self) -> Duration {

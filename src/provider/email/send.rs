@@ -159,7 +159,7 @@ impl Email {
                 );
                 return Err(SendError::OutcomeUnknown { why });
             }
-            Ok(Err(error)) => return Err(failed(&error, Stage::Text)),
+            Ok(Err(error)) => return Err(self.failed(&error, Stage::Text)),
             Err(_elapsed) => {
                 let why = format!(
                     "the server did not respond within {VERDICT_MAX:?} after receiving the email"
@@ -172,6 +172,18 @@ impl Email {
         Ok(())
     }
 
+    /// Classifies a failure, and pauses the account if the server defers all mail and not just one recipient's.
+    fn failed(&self, error: &SmtpError, stage: Stage) -> SendError {
+        let failure = failed(error, stage);
+        if let SendError::RateLimited { retry_after } = failure {
+            let is_closing = error.status().map(u16::from) == Some(421);
+            if stage == Stage::Hello || is_closing || retry_after == DAILY {
+                self.pauses.report("", retry_after);
+            }
+        }
+        failure
+    }
+
     /// Waits for one answer of the server, before it has any text.
     async fn answer<T>(
         &self,
@@ -180,7 +192,7 @@ impl Email {
     ) -> Result<T, SendError> {
         let max = self.answer_max();
         match tokio::time::timeout(max, answer).await {
-            Ok(answer) => answer.map_err(|error| failed(&error, stage)),
+            Ok(answer) => answer.map_err(|error| self.failed(&error, stage)),
             Err(_elapsed) => {
                 Err(SendError::Transport { why: format!("no response within {max:?}") })
             }

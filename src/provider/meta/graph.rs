@@ -72,6 +72,7 @@ impl Meta {
         let call = self.client.call(Method::POST, &url, &headers, Some(&body), PATIENCE);
         let answer = call.await?;
         let said = answer.json();
+        self.note_limits(account, &answer, &said);
         if (200..300).contains(&answer.status) {
             let id = said.pointer("/messages/0/id").or_else(|| said.get("message_id"));
             let id = id.and_then(Value::as_str).filter(|id| !id.is_empty());
@@ -119,7 +120,8 @@ pub(crate) fn fault(answer: &ApiResponse, said: &Value) -> SendError {
     let too_fast = TOO_FAST.iter().find(|known| known.0 == code).map(|known| known.1);
     if answer.status == 429 || too_fast.is_some() {
         let usual = Duration::from_secs(too_fast.unwrap_or(5));
-        return SendError::RateLimited { retry_after: answer.retry_after().unwrap_or(usual) };
+        let asked = answer.retry_after().max(super::limits::blocked_for(answer));
+        return SendError::RateLimited { retry_after: asked.unwrap_or(usual) };
     }
     let transient = error.get("is_transient").and_then(Value::as_bool) == Some(true);
     match answer.status {

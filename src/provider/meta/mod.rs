@@ -27,6 +27,7 @@
 pub(crate) mod files;
 pub(crate) mod graph;
 pub(crate) mod identity;
+mod limits;
 pub(crate) mod messenger;
 pub(crate) mod send;
 pub(crate) mod unpack;
@@ -39,14 +40,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use super::account_pauses::AccountPauses;
 use super::api_client::ApiClient;
 use super::link::Link;
 use super::signature::Secret;
 use super::webhook::form_pairs;
 use super::webhook::post::{ErrorBody, decode, unavailable};
 use super::{
-    Capabilities, Closed, Delivery, FileError, Gesture, Pace, Provider, ProviderError, Rate,
-    SendError, SendLease, SentId, Webhook, WebhookRequest, WebhookResponse,
+    Capabilities, Closed, Delivery, FileError, Gesture, Pace, Provider, ProviderError, SendError,
+    SendLease, SentId, Webhook, WebhookRequest, WebhookResponse,
 };
 use crate::content::{Content, File, Platform};
 use crate::store::Store;
@@ -81,6 +83,8 @@ pub struct Meta {
     accounts: BTreeMap<String, Token>,
     client: ApiClient,
     known: identity::ChatNames,
+    per_second: u32,
+    pauses: AccountPauses,
 }
 
 /// An access token. Never shown.
@@ -126,7 +130,19 @@ impl Meta {
         let (base_url, accounts) = (base_url.to_owned(), BTreeMap::new());
         let client = ApiClient::new();
         let known = identity::ChatNames::default();
-        Self { id, surface, app_secret, verify_token, base_url, accounts, client, known }
+        let (per_second, pauses) = (surface.per_second(), AccountPauses::default());
+        Self {
+            id,
+            surface,
+            per_second,
+            pauses,
+            app_secret,
+            verify_token,
+            base_url,
+            accounts,
+            client,
+            known,
+        }
     }
 
     /// Adds an account, given the id of a phone number, page or Instagram account and an access
@@ -245,10 +261,7 @@ impl Provider for Meta {
     }
 
     fn pace(&self, chat: &ChatKey) -> Pace {
-        let account = chat.chat.split('/').next().unwrap_or_default();
-        // 80 a second is WhatsApp's first step; the others state none for answers.
-        let all = Rate::per_second(if self.surface == Surface::WhatsApp { 80 } else { 200 });
-        Pace::default().account(account).all(all).pauses()
+        self.limits(chat)
     }
 
     fn stored_rows(&self) -> &'static [super::StoredRows] {

@@ -145,12 +145,15 @@ impl Provider for Telegram {
         if self.per_second == 0 {
             return Pace::default();
         }
-        // As Telegram's FAQ has it; of a group the id is negative.
-        let by_chat = match chat.chat.starts_with('-') {
-            true => Rate::new(20, Duration::from_secs(60)),
-            false => Rate::new(20, Duration::from_secs(20)),
-        };
-        Pace::default().all(Rate::per_second(self.per_second)).chat(by_chat).pauses()
+        // The limits are from Telegram's FAQ. All topics of a group count toward the group's limit.
+        let recipient = chat.chat.split('/').next().unwrap_or_default();
+        let pace = Pace::default().all(Rate::per_second(self.per_second)).recipient(recipient);
+        if recipient.starts_with('-') {
+            // A group's limit is low, so a 429 there rarely means that the whole bot is limited.
+            Pace { evidence: 1, ..pace }.chat(Rate::new(20, Duration::from_secs(60)))
+        } else {
+            pace.chat(Rate::per_second(1).with_burst(20)).pauses()
+        }
     }
 
     fn keeps_message_ids_on_rekey(&self) -> bool {

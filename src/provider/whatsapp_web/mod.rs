@@ -273,6 +273,11 @@ impl Provider for WhatsAppWeb {
         const { &[super::StoredRows::account("")] }
     }
 
+    fn pace(&self, _chat: &ChatKey) -> super::Pace {
+        // WhatsApp documents no limits, and its 429 does not name a scope.
+        super::Pace::default().pauses()
+    }
+
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {
         None
     }

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::Scope;
-use crate::bot::delivery::{files, gate, send};
+use super::{Cause, Scope};
+use crate::bot::delivery::{files, gate, priority, send};
 use crate::bot::error::ReplyError;
 use crate::bot::people::history::{Note, Speaker};
 use crate::content::{Content, Part, Platform, fit};
-use crate::provider::{ContentBody, Provider, SendError, room};
+use crate::provider::{ContentBody, Priority, Provider, SendError, room};
 use crate::store::{Op, Outgoing};
 use crate::types::VALUE_BYTES_MAX;
 
@@ -80,7 +80,9 @@ impl Scope {
         content: Content,
     ) -> Result<(), ReplyError> {
         let participant = self.chat().participant.clone();
-        let body = ContentBody::new(content, participant, platform).encode();
+        let body = ContentBody::new(content, participant, platform)
+            .with_priority(self.priority())
+            .encode();
         if body.len() > VALUE_BYTES_MAX {
             return Err(ReplyError::TooLarge { bytes: body.len(), max: VALUE_BYTES_MAX });
         }
@@ -120,28 +122,32 @@ impl Scope {
         }
     }
 
+    fn priority(&self) -> Priority {
+        priority::of_turn(&self.message, matches!(self.cause, Cause::Timer(_)))
+    }
+
     /// Sends at once, waiting out rate limits and transport faults while the turn lasts.
     pub(super) async fn send_now(
         &self,
         provider: &dyn Provider,
         reply: &Outgoing,
     ) -> Result<(), ReplyError> {
+        let (mut delivery, content) =
+            send::delivery(self.chat(), reply, self.fence(), self.turn.valid_until());
         for attempt in 0.. {
-            while let Err(shut) = gate::pass(&self.services, provider, self.chat()).await {
-                self.check().map_err(|reason| self.lost_reply(reason))?;
-                shut.or_refused()?;
-                self.services.clock.sleep_until(self.services.clock.now() + shut.wait).await;
-            }
+            let message = (self.chat(), &content);
+            let permit = gate::pass(&self.services, provider, message, self.priority()).await;
             self.check().map_err(|reason| self.lost_reply(reason))?;
+            let permit = permit?;
             // Until when the turn is held now: a wait before this attempt may have been longer than
             // that was at the first.
-            let until = self.turn.valid_until();
-            let (delivery, content) = send::delivery(self.chat(), reply, self.fence(), until);
+            delivery.deadline = self.turn.valid_until();
             let (said, me) = ((&delivery, &content), self.turn.incarnation());
             let error = match send::hand_over(&self.services, provider, said, me).await {
                 Ok(_) => return Ok(()),
                 Err(error) => error,
             };
+            drop(permit);
             let wait = match &error {
                 SendError::RateLimited { retry_after } => *retry_after,
                 SendError::Transport { .. } if attempt < send::DIRECT_TRIES_MAX => {

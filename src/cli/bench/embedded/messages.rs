@@ -41,7 +41,7 @@ async fn count(_at: At, c: &mut Convo<u64>) -> crate::bot::Result<Next<At>> {
 
 /// A transport that hands each reply to whoever waits for its chat.
 #[derive(Clone, Default)]
-struct Ears(Arc<Mutex<HashMap<ChatKey, mpsc::UnboundedSender<String>>>>);
+pub(super) struct Ears(Arc<Mutex<HashMap<ChatKey, mpsc::UnboundedSender<String>>>>);
 
 #[async_trait]
 impl Provider for Ears {
@@ -71,13 +71,13 @@ impl Provider for Ears {
     }
 }
 
-fn flows(bot: BotBuilder) -> BotBuilder {
+pub(super) fn flows(bot: BotBuilder) -> BotBuilder {
     bot.flow(Flow::new(COUNT, count).persistent())
         .on(Route::Any, async |ctx| Ok(ctx.enter(COUNT, 0).await?))
 }
 
 /// A user of one chat, whose messages go to these replicas in turn.
-struct User {
+pub(super) struct User {
     links: Vec<Link>,
     chat: ChatKey,
     heard: mpsc::UnboundedReceiver<String>,
@@ -85,7 +85,7 @@ struct User {
 }
 
 impl User {
-    fn new(links: Vec<Link>, ears: &Ears, name: String) -> Self {
+    pub(super) fn new(links: Vec<Link>, ears: &Ears, name: String) -> Self {
         let chat = ChatKey::new("bench", name);
         let (ear, heard) = mpsc::unbounded_channel();
         ears.0.lock().insert(chat.clone(), ear);
@@ -93,7 +93,7 @@ impl User {
     }
 
     /// One message and its reply.
-    async fn says(&mut self) -> Result<(), Fault> {
+    pub(super) async fn says(&mut self) -> Result<(), Fault> {
         self.said += 1;
         let id = format!("{}-{}", self.chat.chat, self.said);
         let link = &self.links[self.said as usize % self.links.len()];

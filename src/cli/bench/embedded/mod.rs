@@ -10,6 +10,7 @@ mod limits;
 mod load;
 mod messages;
 mod process;
+mod reminders;
 pub(crate) mod size;
 mod timeline;
 pub(crate) mod turns;

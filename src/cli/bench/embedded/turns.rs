@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, Who};
 use super::cpu::CpuTime;
-use super::{Fault, limits, load, messages, timeline};
+use super::{Fault, limits, load, messages, reminders, timeline};
 use crate::cli::bench::args::TurnsArgs;
 use crate::cli::bench::report::Report;
 use crate::tls::Mode;
@@ -34,6 +34,7 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &TurnsArgs) -> Result<R
         (" --turns", args.turns),
         (" --connection", args.connection),
         (" --messages", args.messages),
+        (" --reminders", args.reminders),
     ];
     let flags: String = parts.iter().filter(|(_, asked)| *asked).map(|(flag, _)| *flag).collect();
     let mut run = Run {
@@ -59,6 +60,10 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &TurnsArgs) -> Result<R
     if all || args.messages {
         // Last: the message ids it leaves remembered are no part of what a turn costs.
         run.messages().await?;
+    }
+    if args.reminders {
+        run.cluster.lead(Who::Here).await?;
+        reminders::run(&run.cluster, run.length, &mut run.report).await?;
     }
     run.cluster.stop().await;
     Ok(run.report)
