@@ -256,3 +256,42 @@ impl Queue {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// A queue that is quadratic, or that loses a parked message, does not finish this test.
+    #[test]
+    fn z2_a_long_queue_drains_at_the_full_rate_under_all_limits() {
+        const COUNT: u64 = 10_000;
+        let rate = Some(Rate::per_second(100));
+        let mut queue = Queue { rate, background_max: usize::MAX, ..Queue::default() };
+        let (mut now, wake) = (BootInstant::default(), Arc::new(Notify::new()));
+        for n in 0..COUNT {
+            let recipient = Subset::Recipient((n / 2).to_string());
+            let mut limits = vec![(recipient, Some(Rate::per_second(1)))];
+            limits.extend(
+                (n % 20 < 1).then_some((Subset::AudioAndVideo, Some(Rate::per_second(10)))),
+            );
+            let id = queue.push(Priority::Bulk, limits, wake.clone(), now);
+            queue.advance(now);
+            if n % 1_000 == 999 {
+                queue.remove(id);
+            }
+        }
+        while let Some(due) = queue.due() {
+            now = now.max(due);
+            queue.advance(now);
+        }
+        assert!(queue.is_empty());
+        let seconds = (now - BootInstant::default()).as_secs();
+        assert!((COUNT / 101..COUNT / 98).contains(&seconds), "{seconds} s");
+        // Limits that have expired are removed.
+        queue.sweep_at = 0;
+        queue.push(Priority::Reply, Vec::new(), wake, now + Duration::from_secs(2));
+        assert!(queue.limits.is_empty());
+    }
+}
