@@ -26,6 +26,7 @@ mod bot {
     mod handover;
     mod jobs;
     mod kept;
+    mod late_failures;
     mod life;
     mod local_fence;
     mod messages;
@@ -37,8 +38,10 @@ mod bot {
     mod outreach;
     mod people;
     mod platform_faults;
+    mod provider_quirks;
     mod questions;
     mod rate_limit_scope;
+    mod rejected_questions;
     mod rekey;
     mod reminders;
     mod sends;

@@ -50,8 +50,8 @@ pub enum ReplyError {
     /// The platform does not support the content.
     #[error(transparent)]
     Content(#[from] ContentError),
-    /// The provider failed to send the reply. This occurs only if durability is off. Otherwise, the
-    /// outbox sends the reply later.
+    /// The provider failed to send the reply. With durability, the outbox sends the reply
+    /// later, so only a question that is waiting for its answer returns this error.
     #[error(transparent)]
     Provider(#[from] SendError),
     /// The reply or its attachment could not be written to the store.
@@ -115,7 +115,8 @@ pub enum ConvoError {
         /// The step timeout.
         settle: Duration,
     },
-    /// A message could not be sent.
+    /// A message could not be sent. A question also returns this error if the platform rejects it
+    /// later, while the step is waiting for the answer.
     #[error(transparent)]
     Send(ReplyError),
 }

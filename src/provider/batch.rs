@@ -5,12 +5,13 @@
 //! request is answered 200 after that commit, and 503 where there was none: the other side sends it
 //! again, and what had been taken of it is known by its ids.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::link::{Link, Notice};
 use super::receipt::Receipt;
 use super::webhook::post::{ErrorBody, unavailable};
-use super::{DeliverError, Delivered, WebhookResponse, receipt};
+use super::{DeliverError, Delivered, DeliveryFailure, WebhookResponse, receipt};
 use crate::store::{CommitError, RekeyError, Store, Taken};
 use crate::types::{ChatKey, Message};
 
@@ -42,7 +43,18 @@ impl Batch {
     /// Delivers the batch to the bot and returns the webhook response: 200 once it is committed, or
     /// 503 if the platform should retry.
     pub async fn answer(self, provider: &str, link: &Link, store: &dyn Store) -> WebhookResponse {
-        match self.take(provider, link, store).await {
+        self.answer_with(provider, link, store, BTreeMap::new()).await
+    }
+
+    /// Like [`Batch::answer`], with the details of failed receipts by their `sent` id.
+    pub(crate) async fn answer_with(
+        self,
+        provider: &str,
+        link: &Link,
+        store: &dyn Store,
+        failures: BTreeMap<String, DeliveryFailure>,
+    ) -> WebhookResponse {
+        match self.take_with(provider, link, store, failures).await {
             Ok(_) => WebhookResponse { status: 200, headers: Vec::new(), body: "OK".into() },
             Err(DeliverError::Unavailable { why, retry_after }) => unavailable(why, retry_after),
             Err(error @ DeliverError::Invalid { .. }) => {
@@ -57,12 +69,30 @@ impl Batch {
     /// Invalid items, unsupported events and other notices are reported only after the commit, so a
     /// request that is retried after a failure does not report them twice.
     pub async fn take(
-        mut self,
+        self,
         provider: &str,
         link: &Link,
         store: &dyn Store,
     ) -> Result<Vec<Delivered>, DeliverError> {
+        self.take_with(provider, link, store, BTreeMap::new()).await
+    }
+
+    async fn take_with(
+        mut self,
+        provider: &str,
+        link: &Link,
+        store: &dyn Store,
+        mut failures: BTreeMap<String, DeliveryFailure>,
+    ) -> Result<Vec<Delivered>, DeliverError> {
         let moved = self.move_chats(link).await?;
+        // Failures precede the messages, so that none answers a question that failed. They also
+        // precede `advance`, after which a redelivered receipt no longer counts as new.
+        for failed in receipt::new_failures(store, &self.receipts).await? {
+            let failure = failures.remove(&failed.sent);
+            if let Some(failure) = failure.or_else(|| DeliveryFailure::from_receipt(&failed)) {
+                link.report_failure(failure).await?;
+            }
+        }
         let messages = std::mem::take(&mut self.messages);
         let (delivered, bad) = leaving_out_bad(link, messages, None).await?;
         self.bad.extend(bad);
@@ -86,6 +116,9 @@ impl Batch {
         cursor: &[u8],
     ) -> Result<Vec<Delivered>, DeliverError> {
         let moved = self.move_chats(link).await?;
+        for failure in self.receipts.iter().filter_map(DeliveryFailure::from_receipt) {
+            link.report_failure(failure).await?;
+        }
         let messages = std::mem::take(&mut self.messages);
         let past = Some((provider, cursor));
         let (delivered, bad) = leaving_out_bad(link, messages, past).await?;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::batch::BadItem;
 use super::receipt::Receipt;
-use super::{DeliverError, Delivered};
+use super::{DeliverError, Delivered, DeliveryFailure};
 use crate::store::{BlobId, RekeyError, Taken};
 use crate::types::{ChatKey, Message};
 
@@ -96,6 +96,11 @@ pub trait Inbox: Send + Sync + 'static {
 
     /// Moves a chat's data to a new key. See [`Store::rekey`](crate::store::Store::rekey).
     async fn rekey(&self, from: &ChatKey, to: &ChatKey, taken: Taken) -> Result<(), RekeyError>;
+
+    /// Accepts a report that a reply has failed. The default implementation ignores it.
+    async fn report_failure(&self, _failure: DeliveryFailure) -> Result<(), DeliverError> {
+        Ok(())
+    }
 
     /// Reports an event other than a message.
     fn notice(&self, provider: &str, notice: Notice);
@@ -224,6 +229,18 @@ impl Link {
         taken: Taken,
     ) -> Result<(), RekeyError> {
         self.inbox.rekey(from, to, taken).await
+    }
+
+    /// Reports that a reply failed after its send succeeded. The bot emits an error event and stores
+    /// the reply as undelivered. Duplicate reports are ignored.
+    ///
+    /// A [`Batch`](super::Batch) calls this method for each of its failed receipts.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`DeliverError::Unavailable`] if the report should be redelivered later.
+    pub async fn report_failure(&self, failure: DeliveryFailure) -> Result<(), DeliverError> {
+        self.inbox.report_failure(failure).await
     }
 
     /// Reports an event other than a message.

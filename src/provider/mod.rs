@@ -13,6 +13,7 @@
 //! | verify a request's signature | [`Secret`] |
 //! | deliver several events from one request | [`Batch`] |
 //! | report a reply's delivery status | [`Receipt`] |
+//! | report that an accepted reply has failed | [`Link::report_failure`] |
 //! | store a polling offset atomically with its messages | [`Link::deliver_past`] |
 //! | store data that expires | [`Link::keep`] and [`Link::kept`] |
 //! | store session state | [`Link::change`] and [`Link::all_kept`] |
@@ -68,6 +69,7 @@ pub mod email;
 #[cfg(any(feature = "discord", feature = "email", feature = "whatsapp-web"))]
 mod encrypted;
 mod exchange;
+mod failure;
 #[cfg(feature = "tls")]
 #[cfg_attr(
     not(all(feature = "discord", feature = "meta", feature = "telegram")),
@@ -101,6 +103,7 @@ pub mod whatsapp_web;
 
 pub use batch::{BadItem, Batch};
 pub use exchange::{BodyStream, WebhookRequest, WebhookResponse};
+pub use failure::DeliveryFailure;
 pub use hook::Webhook;
 pub use lease::SendLease;
 pub(crate) use lease::Until;
@@ -434,6 +437,16 @@ pub trait Provider: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Returns the id by which the platform will identify a reply if it [reports a
+    /// failure](Link::report_failure) later, such as callback data or a `Message-ID`. The result
+    /// must depend only on `reply_id`, which is [`Delivery::id`]. Defaults to `None`.
+    ///
+    /// If this method returns an id, the cluster retains each chat's last 32 replies, so any replica
+    /// can find the failed one. Otherwise, only the replica that sent a reply can find it.
+    fn tracking_id(&self, _reply_id: &str) -> Option<String> {
+        None
+    }
+
     /// Performs a [`Gesture`], such as a typing indicator or a reaction, for `message`. Does
     /// nothing by default, or if the platform has no equivalent.
     async fn gesture(&self, _message: &Message, _gesture: &Gesture) -> Result<(), SendError> {
@@ -540,6 +553,10 @@ impl<P: Provider + ?Sized> Provider for Arc<P> {
 
     async fn placeholder(&self, delivery: &Delivery) -> Result<Option<SentId>, SendError> {
         (**self).placeholder(delivery).await
+    }
+
+    fn tracking_id(&self, reply_id: &str) -> Option<String> {
+        (**self).tracking_id(reply_id)
     }
 
     async fn gesture(&self, message: &Message, gesture: &Gesture) -> Result<(), SendError> {

@@ -79,6 +79,18 @@ impl Receipt {
     }
 }
 
+/// Returns the failed receipts whose reply is not yet known to have failed or arrived.
+pub(crate) async fn new_failures(
+    store: &dyn Store,
+    receipts: &[Receipt],
+) -> Result<Vec<Receipt>, DeliverError> {
+    let has_failed = |receipt: &Receipt| receipt.state == ReceiptState::Failed;
+    if !receipts.iter().any(has_failed) {
+        return Ok(Vec::new());
+    }
+    Ok(draft(store, receipts).await?.0.into_iter().filter(has_failed).collect())
+}
+
 /// Advances what the store knows; answers those receipts that advanced something, in order.
 pub(crate) async fn advance(
     store: &dyn Store,

@@ -428,11 +428,19 @@ async fn p1_td11_what_discord_refuses_is_told_apart_and_not_asked_for_in_a_loop(
             _ => None,
         });
         assert_eq!(down.await, LostReason::SteppedDown);
-        // On a clock that stands still nothing is tried again; after that, ever more seldom.
         assert_eq!(api.identified().len(), 1, "{code}");
-        let began = clock.wall_ms();
-        passing(&clock, "it tries again", || api.identified().len() == 3).await;
-        assert!(clock.wall_ms() - began >= 18_000, "6 s and 12 s");
+        if code == 4_004 {
+            let began = clock.wall_ms();
+            passing(&clock, "it tries again", || api.identified().len() == 3).await;
+            assert!(clock.wall_ms() - began >= 18_000, "6 s and 12 s");
+        } else {
+            // The error is reported again, but Discord is not contacted.
+            let errors = || {
+                a.bot.figures().iter().filter(|f| f.name == "errors").map(|f| f.value).sum::<u64>()
+            };
+            passing(&clock, "the error is repeated", || errors() >= 2).await;
+            assert_eq!(api.identified().len(), 1, "{code}");
+        }
     }
 }
 

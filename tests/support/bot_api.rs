@@ -69,6 +69,10 @@ struct Inner {
     set: (Option<Instant>, u32),
     /// How long the first question for updates is held.
     first: Duration,
+    /// The number of `getMe` calls that still fail.
+    nameless: u32,
+    /// The working directory of a server that runs with `--local`.
+    local: Option<String>,
 }
 
 /// See the module. Cheap to clone.
@@ -246,6 +250,16 @@ impl BotApi {
         self.inner.lock().first = time;
     }
 
+    /// Makes the next `calls` calls of `getMe` fail.
+    pub fn fail_get_me(&self, calls: u32) {
+        self.inner.lock().nameless = calls;
+    }
+
+    /// Makes `getFile` return paths in `dir`, like a server that runs with `--local`.
+    pub fn store_files_in(&self, dir: &str) {
+        self.inner.lock().local = Some(dir.to_owned());
+    }
+
     pub fn webhook(&self) -> Option<Value> {
         self.inner.lock().webhook.clone()
     }
@@ -304,6 +318,10 @@ async fn call(
     }
     // The real one does not care for the case of a method's name either.
     match method.to_ascii_lowercase().as_str() {
+        "getme" if shared.inner.lock().nameless > 0 => {
+            shared.inner.lock().nameless -= 1;
+            error(502, "Bad Gateway")
+        }
         "getme" => ok(json!({
             "id": 4242, "is_bot": true, "first_name": "Bot", "username": "test_bot",
             "can_join_groups": true, "can_read_all_group_messages": false,
@@ -385,6 +403,11 @@ fn fault(method: &str, asked: &Value) -> Option<&'static str> {
 fn get_file(shared: &Shared, asked: &Value) -> Response {
     let inner = shared.inner.lock();
     let id = asked["file_id"].as_str().unwrap_or_default();
+    if let Some(dir) = &inner.local {
+        return ok(
+            json!({ "file_id": id, "file_unique_id": id, "file_path": format!("{dir}/{id}") }),
+        );
+    }
     match inner.kept.get(id) {
         None => error(400, "Bad Request: invalid file_id"),
         Some(bytes) if bytes.len() > 20 << 20 => error(400, "Bad Request: file is too big"),

@@ -42,6 +42,8 @@ pub fn text(raw: &str) -> String {
 /// What a [`Smtp`] does to the next mail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
+    /// Responds to the login with this.
+    Auth(&'static str),
     /// Answers the recipient with this.
     Rcpt(&'static str),
     /// Answers the text with this.
@@ -169,6 +171,11 @@ impl SmtpInner {
                 "250-mx.example\r\n250-8BITMIME\r\n250-SMTPUTF8\r\n250 AUTH PLAIN XOAUTH2"
             } else if said("HELO ") || said("NOOP") {
                 "250 mx.example"
+            } else if said("AUTH ")
+                && let Some(Fault::Auth(answer)) =
+                    self.fault(|fault| matches!(fault, Fault::Auth(_)))
+            {
+                answer
             } else if said("AUTH PLAIN ") {
                 // "\0shop\0secret"
                 match &line[11..] {
@@ -179,7 +186,8 @@ impl SmtpInner {
                 // "user=shop\x01auth=Bearer t0ken\x01\x01"
                 match &line[13..] {
                     "dXNlcj1zaG9wAWF1dGg9QmVhcmVyIHQwa2VuAQE=" => "235 2.7.0 welcome",
-                    _ => "535 5.7.8 no",
+                    // Like Gmail, it sends the error as a challenge: {"status":"401"}.
+                    _ => "334 eyJzdGF0dXMiOiI0MDEifQ==",
                 }
             } else if said("MAIL FROM:<") {
                 from = true;

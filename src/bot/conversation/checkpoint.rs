@@ -43,6 +43,9 @@ pub(crate) struct Checkpoint {
     pub(crate) state: Value,
     /// What was said in that visit.
     pub(crate) sends: u32,
+    /// The number of the send that contained the open question, unless it is the last send.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) asked: Option<u32>,
     /// Where it waits; absent = the step was entered and does not wait.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) waits: Option<Waits>,
@@ -186,6 +189,7 @@ impl Checkpoint {
             visit: stand.visit,
             state: if stub.is_some() { Value::Null } else { stand.state? },
             sends: stand.sends,
+            asked: stand.asked.filter(|asked| stand.waits.is_some() && asked + 1 != stand.sends),
             waits: stand.waits.map(wait),
             answer,
             ticket: writing.ticket,

@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::flow_id::Entering;
+pub use super::idle::Idle;
 use super::lent_turn::LentTurn;
 pub(crate) use super::position::{FirstAnswer, MidStep, StepPosition, Wait};
 use super::shown::Shown;
@@ -31,6 +32,7 @@ use crate::clock::BootInstant;
 use crate::content::Content;
 use crate::content::taps::short_digest;
 use crate::coordinator::error::LostReason;
+use crate::provider::SendError;
 use crate::types::Message;
 
 /// What a wait gets.
@@ -40,6 +42,8 @@ pub(crate) enum Given {
     Message(Arc<Message>),
     /// Its time is over.
     Nothing,
+    /// The platform did not deliver the question.
+    Rejected(SendError),
 }
 
 /// What a timer finds.
@@ -55,26 +59,6 @@ pub(crate) enum Due {
     NoAnswer,
     /// The conversation ends.
     Over,
-}
-
-/// The action to take when a user does not answer in time. See
-/// [`Convo::idle`](super::convo::Convo::idle).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Idle {
-    text: String,
-    ends: bool,
-}
-
-impl Idle {
-    /// Sends `text` once per question and keeps waiting.
-    pub fn say(text: impl Into<String>) -> Self {
-        Self { text: text.into(), ends: false }
-    }
-
-    /// Sends `text` and ends the conversation.
-    pub fn end(text: impl Into<String>) -> Self {
-        Self { text: text.into(), ends: true }
-    }
 }
 
 /// How a conversation is begun from a checkpoint that waited at the first question of its step: the
@@ -110,6 +94,8 @@ struct Inner {
     switch: Option<Entering>,
     // A question gave up and nothing was done about it since.
     exhausted: bool,
+    // The questions that were not delivered since the user's last answer.
+    rejections: u32,
     // What was asked last, and how the user saw it.
     question: Option<Arc<Content>>,
     shown: Option<Arc<Shown>>,
@@ -155,6 +141,7 @@ impl Core {
                 heard: None,
                 switch: None,
                 exhausted: false,
+                rejections: 0,
                 question: None,
                 shown: None,
                 posts: 0,
@@ -359,8 +346,18 @@ impl Core {
             Arc::make_mut(&mut question).question = Some(token);
         }
         let said = Content { is_question: true, ..Content::clone(&question) };
-        self.inner.lock().question = Some(question);
+        let mut inner = self.inner.lock();
+        inner.question = Some(question);
+        inner.stand.asked = Some(inner.stand.sends);
+        drop(inner);
         self.say(said)
+    }
+
+    /// Counts an undelivered question, and returns the number of consecutive ones.
+    pub(crate) fn count_rejection(&self) -> u32 {
+        let mut inner = self.inner.lock();
+        inner.rejections += 1;
+        inner.rejections
     }
 
     /// What it waits for an answer to.
@@ -521,7 +518,7 @@ impl Core {
                 return Poll::Ready(Err(why.clone()));
             }
             if let Some(given) = inner.answers.pop_front() {
-                return Poll::Ready(Ok(inner.take(question, given)));
+                return Poll::Ready(inner.take(question, given));
             }
             inner.wait(question, within, self.timeout, now);
             inner.waker = Some(cx.waker().clone());
@@ -544,7 +541,11 @@ impl Inner {
     }
 
     /// Takes what a question was given.
-    fn take(&mut self, question: Question, given: Given) -> Option<Arc<Message>> {
+    fn take(
+        &mut self,
+        question: Question,
+        given: Given,
+    ) -> Result<Option<Arc<Message>>, ConvoError> {
         if let Some(replay) = self.replay.take() {
             self.stand.sends = replay.sends;
         }
@@ -552,9 +553,11 @@ impl Inner {
             Given::Message(message) => {
                 self.heard = Some(message.clone());
                 let (sends, tries) = (self.stand.sends, question.tries);
-                (Some(message.clone()), FirstAnswer::Answered { message, sends, tries })
+                self.rejections = 0;
+                (Ok(Some(message.clone())), FirstAnswer::Answered { message, sends, tries })
             }
-            Given::Nothing => (None, FirstAnswer::TimedOut),
+            Given::Nothing => (Ok(None), FirstAnswer::TimedOut),
+            Given::Rejected(error) => (Err(ConvoError::Send(error.into())), FirstAnswer::TimedOut),
         };
         if question.number == 0 {
             self.stand.first = first;

@@ -15,6 +15,7 @@ pub(crate) mod core;
 pub(crate) mod fingerprint;
 pub(crate) mod flow;
 pub(crate) mod flow_id;
+mod idle;
 mod input;
 pub(crate) mod lent_turn;
 pub(crate) mod position;

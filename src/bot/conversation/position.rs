@@ -19,6 +19,8 @@ pub(crate) struct StepPosition {
     pub(crate) state: Result<Value, String>,
     /// Things said in this visit.
     pub(crate) sends: u32,
+    /// The number of the send that contained the latest question.
+    pub(crate) asked: Option<u32>,
     /// Questions begun in this visit.
     pub(crate) questions: u32,
     /// What became of the first of them.
@@ -29,7 +31,23 @@ pub(crate) struct StepPosition {
 
 impl StepPosition {
     pub(super) fn entered(step: &'static str, visit: u32, state: Result<Value, String>) -> Self {
-        Self { step, visit, state, sends: 0, questions: 0, first: FirstAnswer::Open, waits: None }
+        Self {
+            step,
+            visit,
+            state,
+            sends: 0,
+            asked: None,
+            questions: 0,
+            first: FirstAnswer::Open,
+            waits: None,
+        }
+    }
+
+    /// Returns `true` if the conversation is waiting for the answer to this reply.
+    pub(crate) fn is_asking(&self, conversation: &str, reply: &str) -> bool {
+        let asked = self.asked.filter(|_| self.waits.is_some());
+        asked
+            .is_some_and(|send| is_part_of_send(reply, conversation, (self.step, self.visit), send))
     }
 
     /// What is worth a checkpoint of its own in the middle of a turn; `None` while it waits, and
@@ -42,6 +60,19 @@ impl StepPosition {
             _ => None,
         }
     }
+}
+
+/// Returns `true` if `reply` is the id of this send of a step's visit, or of one of its parts. The
+/// chat's key at the start of the id is ignored, because it may have changed.
+pub(crate) fn is_part_of_send(
+    reply: &str,
+    conversation: &str,
+    (step, visit): (&str, u32),
+    send: u32,
+) -> bool {
+    let Some((start, number)) = reply.rsplit_once('/') else { return false };
+    start.ends_with(&format!("/{conversation}/{step}.{visit}"))
+        && number.split('.').next().and_then(|number| number.parse().ok()) == Some(send)
 }
 
 /// See [`StepPosition::midway`].

@@ -11,6 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
+use super::failures;
 use super::intake::{Begun, PendingDelivery, WAITING_MAX};
 use super::later::Later;
 use super::record::{OWN_KINDS, admit};
@@ -22,7 +23,7 @@ use crate::clock::BootInstant;
 use crate::coordinator::error::CoordinationError;
 use crate::coordinator::{Admission, Admit, Lead};
 use crate::machine::reply::Limit;
-use crate::provider::{BadItem, DeliverError, Delivered, Inbox, Notice};
+use crate::provider::{BadItem, DeliverError, Delivered, DeliveryFailure, Inbox, Notice};
 use crate::store::row_kinds::{CURSORS, PROVIDER_ROWS};
 use crate::store::{
     Authority, BlobId, CommitError, Consistency, Expect, Op, RekeyError, RowKey, Table, Taken,
@@ -174,6 +175,11 @@ impl Inbox for BotInbox {
         }
     }
 
+    async fn report_failure(&self, failure: DeliveryFailure) -> Result<(), DeliverError> {
+        self.check(&[])?;
+        failures::report(&self.services, failure).await
+    }
+
     fn notice(&self, provider: &str, notice: Notice) {
         let events = &self.services.events;
         let provider = provider.to_owned();
@@ -185,7 +191,10 @@ impl Inbox for BotInbox {
                 tracing::debug!(%provider, %kind, "ignoring a provider event of an unsupported kind");
                 events.counts.unknown(provider);
             }
-            Notice::Receipt(receipt) => events.emit(Event::Receipt { receipt }),
+            Notice::Receipt(receipt) => {
+                failures::report_receipt(&self.services, &receipt);
+                events.emit(Event::Receipt { receipt });
+            }
             Notice::Moved { from, to } => events.emit(Event::ChatMoved { from, to }),
         }
     }

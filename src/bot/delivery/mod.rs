@@ -17,17 +17,20 @@
 //! | `send` | one send, for as long as its lease is renewed |
 //! | `seen` | message ids that a bot without durability remembers |
 //! | `send_state` | which chats are being sent to, and how far |
+//! | `failures`, `recent` | failures that a platform reports late, and the sends that they refer to |
 //! | `undelivered`, `undelivered_rows` | replies that their platform did not take |
 
 pub(crate) mod admission;
 pub(crate) mod backlog;
 mod drafts;
+pub(crate) mod failures;
 pub(crate) mod files;
 pub(crate) mod gate;
 pub(crate) mod intake;
 pub(crate) mod later;
 pub(crate) mod outbox;
 pub(crate) mod priority;
+pub(crate) mod recent;
 pub(crate) mod record;
 pub(crate) mod seen;
 pub(crate) mod send;

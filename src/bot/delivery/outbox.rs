@@ -22,6 +22,7 @@ use tokio::sync::Notify;
 
 use super::backlog::{LATE, TrackedRoom};
 use super::drafts::Drafts;
+use super::failures::notify_conversation;
 use super::gate::{Blocked, Place};
 use super::priority;
 use super::send::{Tries, back_off, hand_over};
@@ -372,6 +373,9 @@ async fn send(
                     None => {
                         let (id, times) = (entry.id.clone(), tries.unknowns());
                         services.events.emit(Event::SendGivenUp { key: key(), id, tries: times });
+                        let error = SendError::OutcomeUnknown { why: why.clone() };
+                        Box::pin(notify_conversation(services, &delivery.chat, &entry.id, &error))
+                            .await;
                         given_up(services, entry, (&delivery, content), why, tries).await
                     }
                 },
@@ -382,6 +386,7 @@ async fn send(
             | SendError::Misconfigured { .. }
             | SendError::RateLimited { .. }),
         ) if tries.is_hopeless(services.clock.now()) => {
+            Box::pin(notify_conversation(services, &delivery.chat, &entry.id, &error)).await;
             given_up(services, entry, (&delivery, content), error.to_string(), tries).await
         }
         Err(SendError::RateLimited { retry_after }) => {
@@ -402,6 +407,7 @@ async fn send(
             Sent::Later(tries.refused(services.clock.now()))
         }
         Err(error) => {
+            Box::pin(notify_conversation(services, &delivery.chat, &entry.id, &error)).await;
             let (why, source) = (error.to_string(), ReplyError::Provider(error));
             let error = RuntimeError::Send { chat: key(), id: entry.id.clone(), source };
             services.events.error(Some(key()), error);

@@ -107,7 +107,13 @@ pub(crate) async fn hand_over(
     said: (&Delivery, &Content),
     me: Incarnation,
 ) -> Result<SentId, SendError> {
+    // A provider that lists its replies needs no second copy of them.
+    let in_flight =
+        (provider.capabilities().listed == 0).then(|| services.sender.recent.begin(&said.0.chat));
     let sent = under_lease(services, provider, said, me).await;
+    if let (Some(in_flight), Ok(id)) = (in_flight, &sent) {
+        in_flight.accepted(id, said);
+    }
     let (chat, now) = (&said.0.chat, services.clock.now());
     let pace = provider.pace(chat);
     services.sender.gates.ended(provider.id(), &pace, &chat.chat, &sent, now);

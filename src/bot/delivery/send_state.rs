@@ -9,6 +9,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::backlog::Backlog;
 use super::gate::Gates;
+use super::recent::Recent;
 use crate::types::Incarnation;
 use crate::watch;
 
@@ -47,6 +48,7 @@ pub(crate) struct Sender {
     at_once: Mutex<HashMap<String, Arc<Semaphore>>>,
     pub(crate) gates: Gates,
     pub(crate) backlog: Backlog,
+    pub(crate) recent: Recent,
     // Raised when a session is lost.
     sessions: watch::Sender<u64>,
 }
@@ -70,6 +72,7 @@ impl Default for Sender {
             at_once,
             gates,
             backlog,
+            recent: Recent::default(),
             sessions,
         }
     }

@@ -13,7 +13,7 @@ pub use super::undelivered_rows::Undelivered;
 
 /// How long they are kept: as long as the files that they may show.
 const KEPT_MS: u64 = 30 * 24 * 3_600_000;
-pub(super) async fn keep(
+pub(crate) async fn keep(
     services: &Services,
     chat: &ChatKey,
     id: &str,

@@ -149,6 +149,35 @@ pub enum RuntimeError {
         /// The send error.
         source: ReplyError,
     },
+    /// The platform reported a failure of a message that the bot cannot find. The message was sent
+    /// by another program, or is too old to be stored as undelivered.
+    #[error(
+        "the platform failed to deliver message {sent} to {chat}: {source}; the message is not \
+         among the bot's recent replies, so it cannot be resent"
+    )]
+    UnknownReplyFailed {
+        /// The chat key.
+        chat: String,
+        /// The platform's id for the message.
+        sent: String,
+        /// The platform's error.
+        source: SendError,
+    },
+    /// A conversation ended because its question was not delivered and the step did not recover.
+    #[error(
+        "the conversation {flow} in {chat} has ended because its question {id} was not delivered: \
+         {source}; to continue instead, handle ConvoError::Send in the step"
+    )]
+    QuestionUndelivered {
+        /// The chat key.
+        chat: String,
+        /// The flow's name.
+        flow: String,
+        /// The id of the reply that contained the question.
+        id: String,
+        /// The platform's error.
+        source: SendError,
+    },
     /// A reply cannot be sent until an operator fixes the provider's configuration.
     #[error(
         "cannot send reply {id} to {chat} yet: {source}; it stays queued and will be \

@@ -29,6 +29,7 @@
 //! | `recent` | stores what `taps` and `fragments` need to know about earlier messages |
 //! | `handoff` | pauses a conversation for a human handoff, and resumes it |
 //! | `converse` | feeds, cancels and switches conversations |
+//! | `failures` | reports a failed reply, and interrupts the question that it contained |
 //! | `run_step` | runs the author's code until it ends, waits or runs out of time |
 //! | `early_commit` | commits inside a long step |
 //! | `commit` | the one commit at the end |
@@ -37,6 +38,7 @@ pub(crate) mod aside;
 pub(crate) mod commit;
 pub(crate) mod converse;
 pub(crate) mod early_commit;
+mod failures;
 mod fragments;
 pub(crate) mod give_on;
 pub(crate) mod handoff;
@@ -53,6 +55,7 @@ use super::conversation::checkpoint;
 use super::conversation::checkpoint::Checkpoint;
 use super::conversation::code::BeginError;
 use super::conversation::flow_id::Entering;
+use super::delivery::failures::KIND_FAILURE;
 use super::delivery::record;
 use super::error::{EnterError, RuntimeError};
 use super::hooks::Pass;
@@ -81,6 +84,9 @@ impl TurnRun {
         }
         if self.scope.message().kind == record::KIND_HANDOFF {
             return Box::pin(self.handoff_changed(held)).await;
+        }
+        if self.scope.message().kind == KIND_FAILURE {
+            return Box::pin(self.reply_failed(held)).await;
         }
         let found = match self.look(held).await {
             Ok(found) => found,

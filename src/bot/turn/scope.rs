@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 
 use crate::bot::calendar::Calendar;
 use crate::bot::conversation::lent_turn::LentTurn;
+use crate::bot::delivery::failures::notify_conversation;
 use crate::bot::delivery::record::OWN_KINDS;
 use crate::bot::error::{BoxError, ReplyError, RuntimeError};
 use crate::bot::events::Event;
@@ -331,6 +332,13 @@ impl Scope {
                 },
             };
             if let Err(source) = sent {
+                // If the outcome is unknown, the user may have received the reply.
+                if let ReplyError::Provider(error) = &source
+                    && !matches!(error, SendError::OutcomeUnknown { .. })
+                {
+                    Box::pin(notify_conversation(&self.services, self.chat(), &send.id, error))
+                        .await;
+                }
                 let (chat, id) = (self.chat().to_string(), send.id.clone());
                 let error = RuntimeError::Send { chat: chat.clone(), id, source };
                 self.services.events.error(Some(chat), error);
@@ -420,7 +428,9 @@ impl Scope {
             Ok(()) => provider.gesture(&self.message, &gesture).await,
             Err(error) => Err(error),
         };
-        if let Err(error) = made {
+        if let (Gesture::React(emoji), Err(error @ SendError::Refused { .. })) = (&gesture, &made) {
+            tracing::warn!(chat = %self.shown(), %emoji, %error, "the platform rejected a reaction");
+        } else if let Err(error) = made {
             // It is worth no second try, and no message of the user's.
             tracing::debug!(chat = %self.chat(), ?gesture, %error, "failed to send a typing indicator, read receipt or reaction");
         }

@@ -45,6 +45,8 @@ pub struct Discord {
     pub(crate) interactions: Arc<Interactions>,
     /// The link of the last run, for what is sent.
     pub(crate) link: Arc<Mutex<Option<Link>>>,
+    /// The intents that Discord rejected with a close code that forbids reconnecting, and the reason.
+    pub(crate) rejected: Arc<Mutex<Option<(u64, &'static str)>>>,
 }
 
 impl fmt::Debug for Discord {
@@ -69,6 +71,7 @@ impl Discord {
             limits: Arc::default(),
             interactions: Arc::default(),
             link: Arc::default(),
+            rejected: Arc::default(),
         }
     }
 

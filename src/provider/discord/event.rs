@@ -50,13 +50,13 @@ impl Discord {
         }
         let id = id(data, "id").ok_or(Not::Good("missing id"))?;
         let chat = self.key(data, author).ok_or(Not::Good("missing channel id"))?;
-        let said = text(data, "content").unwrap_or_default();
-        // What was forwarded has its text there.
-        let forwarded =
-            data.pointer("/message_snapshots/0/message/content").and_then(Value::as_str);
-        let said = if said.is_empty() { forwarded.unwrap_or_default() } else { said };
+        // The text and files of a forwarded message are in its snapshot.
+        let forwarded = data.pointer("/message_snapshots/0/message");
+        let source = forwarded.unwrap_or(data);
+        let said = text(data, "content").filter(|own| !own.is_empty());
+        let said = said.or_else(|| text(source, "content")).unwrap_or_default();
         let filled = |field: &str| {
-            data.get(field).is_some_and(|part| match part {
+            source.get(field).is_some_and(|part| match part {
                 Value::Array(items) => !items.is_empty(),
                 part => part.is_object(),
             })
@@ -76,11 +76,11 @@ impl Discord {
             "at_ms": made_ms(id),
             "name": name(author),
             "guild": data.get("guild_id"),
-            "in_reply_to": data.pointer("/message_reference/message_id"),
+            "in_reply_to": data.pointer("/message_reference/message_id").filter(|_| forwarded.is_none()),
             "mentions": mentions.filter_map(|user| user.get("id")).collect::<Vec<&Value>>(),
-            "content": held.map(|(field, _)| json!({ field: data.get(field) })),
+            "content": held.map(|(field, _)| json!({ field: source.get(field) })),
         });
-        Ok(taken.with_received(&received(data)))
+        Ok(taken.with_received(&received(source, said)))
     }
 
     /// A command, a button, a form.
@@ -135,14 +135,10 @@ impl Discord {
 }
 
 /// What a message holds, in the form that is the same everywhere. A file is loaded by its address.
-fn received(data: &Value) -> Received {
+fn received(data: &Value, said: &str) -> Received {
     let attached = data.get("attachments").and_then(|all| all.get(0));
     let Some((url, attached)) = attached.and_then(|one| Some((text(one, "url")?, one))) else {
-        return if text(data, "content").is_some_and(|text| !text.is_empty()) {
-            Received::Text
-        } else {
-            Received::Other
-        };
+        return if said.is_empty() { Received::Other } else { Received::Text };
     };
     let mime = text(attached, "content_type");
     let kind = match mime.and_then(|mime| mime.split('/').next()) {

@@ -509,13 +509,15 @@ fn closed(code: Option<u16>, resumes: bool) -> End {
         Some(4_004) => End::Closed(Closed::Unlinked),
         Some(code @ (4_003 | 4_007 | 4_009)) => End::Lost(format!("closed with {code}")),
         Some(4_008) => End::Again("closed with 4008: rate limited".to_owned(), SLOW_WAIT),
-        Some(4_010) => refused("4010: invalid shard"),
+        Some(4_010) => refused("4010: invalid shard; restart the bot to connect again"),
         Some(4_011) => refused("4011: the bot is in too many guilds for one connection"),
         Some(4_012) => refused("4012: this gateway version is no longer supported"),
-        Some(4_013) => refused("4013: invalid intents; see Discord::intents"),
+        Some(4_013) => {
+            refused("4013: invalid intents; correct Discord::intents and restart the bot")
+        }
         Some(4_014) => refused(
             "4014: disallowed intents; enable MESSAGE_CONTENT in Discord's developer portal, or \
-             remove it with Discord::intents",
+             remove it with Discord::intents, and then restart the bot",
         ),
         Some(code) => End::Again(format!("closed with {code}"), Duration::ZERO),
         None => again("the connection was lost"),

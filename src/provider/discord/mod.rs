@@ -108,7 +108,16 @@ impl Provider for Discord {
     async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
         *self.link.lock() = Some(link.clone());
         self.interactions.begin();
-        gateway::Gateway::new(self, link).run().await
+        // Another attempt would fail in the same way, and use up the daily quota of logins.
+        let rejected = *self.rejected.lock();
+        if let Some((_, why)) = rejected.filter(|(intents, _)| *intents == self.intents) {
+            return Ok(Closed::Refused(why));
+        }
+        let closed = gateway::Gateway::new(self, link).run().await?;
+        if let Closed::Refused(why) = closed {
+            *self.rejected.lock() = Some((self.intents, why));
+        }
+        Ok(closed)
     }
 
     async fn send(&self, delivery: &Delivery) -> Result<SentId, SendError> {

@@ -118,7 +118,7 @@ impl Discord {
             Gesture::Typing => (Method::POST, format!("/channels/{channel}/typing")),
             Gesture::React(emoji) => {
                 let emoji = utf8_percent_encode(emoji, NON_ALPHANUMERIC);
-                let id = &message.id;
+                let id = reaction_target(message)?;
                 (Method::PUT, format!("/channels/{channel}/messages/{id}/reactions/{emoji}/@me"))
             }
             Gesture::Read => return Ok(()),
@@ -168,6 +168,17 @@ impl Discord {
         let sent = self.call(Method::POST, &path, route, payload(&body, content), PATIENCE).await;
         sent_id(&sent.map_err(Part::RestError)?).map_err(Part::Other)
     }
+}
+
+/// Returns the id of the message to react to. For a button press, that is the button's message.
+fn reaction_target(message: &Message) -> Result<&str, SendError> {
+    if !matches!(message.kind.as_str(), "command" | "callback" | "form") {
+        return Ok(&message.id);
+    }
+    let id = message.extra.get("message_id").and_then(Value::as_str).filter(|id| is_id(id));
+    let why =
+        "a Discord command or form is not a message and cannot have a reaction; reply instead";
+    id.ok_or_else(|| SendError::Refused { why: why.to_owned() })
 }
 
 /// What Discord calls a message that was made. Where it does not say, something else may have answered.

@@ -264,6 +264,10 @@ impl Email {
                 link.notice(&self.id, Notice::Unknown { kind: kind.to_owned() });
                 return Ok(Ingested::Silent { kind: kind.to_owned() });
             }
+            Parsed::Bounce(kind, failure) => {
+                link.report_failure(*failure).await?;
+                return Ok(Ingested::Silent { kind: kind.to_owned() });
+            }
             Parsed::Bad(why) => return Err(DeliverError::Invalid { id, why }),
         };
         let mut rows = Rows::new(&link, &self.id);

@@ -18,7 +18,7 @@ pub(crate) async fn kept(link: &Link, said: IncomingMail) -> Result<Message, Del
         let Some(id) = link.keep_file(bytes).await? else { break };
         let told = &mut message.extra["attachments"][n];
         told["id"] = id.to_string().into();
-        if first.is_none() {
+        if first.is_none() && told["decoration"] != true {
             let text = |field: &str| told[field].as_str().map(str::to_owned);
             let (mime, name) = (text("type"), text("name"));
             let kind = match mime.as_deref().and_then(|mime| mime.split('/').next()) {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::provider::DeliveryFailure;
 use crate::types::Message;
 
 /// What a mail turned out to be.
@@ -11,6 +12,8 @@ pub(crate) enum Parsed {
     IncomingMail(Box<IncomingMail>),
     /// It makes no turn: this kind does not.
     Silent(&'static str),
+    /// An automated email of this kind, which reports that a reply has failed.
+    Bounce(&'static str, Box<DeliveryFailure>),
     /// It cannot be taken.
     Bad(String),
 }

@@ -29,10 +29,12 @@
 //!
 //! Automated emails, such as bounces, mailing list posts and out-of-office replies (RFC 3834), do
 //! not start a turn. [`Email::rate_limit`] stops auto-responders that do not identify themselves.
-//! The bot marks its own replies as automated.
+//! The bot marks its own replies as automated. A reply that bounces is stored as undelivered.
 
 pub(crate) mod account;
+mod attachments;
 pub(crate) mod automatic;
+mod bounce;
 pub(crate) mod files;
 pub(crate) mod html;
 pub(crate) mod identity;
@@ -44,6 +46,7 @@ pub(crate) mod quoted;
 pub(crate) mod read;
 pub(crate) mod send;
 pub(crate) mod server;
+mod smtp_errors;
 pub(crate) mod thread;
 
 use std::sync::Arc;
@@ -111,6 +114,10 @@ impl Provider for Email {
         _lease: &SendLease,
     ) -> Result<SentId, SendError> {
         self.send_reply(delivery, content).await
+    }
+
+    fn tracking_id(&self, reply_id: &str) -> Option<String> {
+        Some(self.message_id(reply_id))
     }
 
     async fn load_file(

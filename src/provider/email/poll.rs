@@ -241,6 +241,7 @@ impl Reader<'_> {
                     }
                 }
                 Parsed::Silent(kind) => batch.unknown.push(kind.to_owned()),
+                Parsed::Bounce(_, failure) => self.link.report_failure(*failure).await?,
                 Parsed::Bad(why) => batch.bad.push(BadItem { at: at(), why }),
             }
         }

@@ -13,7 +13,7 @@ use serde_json::json;
 use super::account::Email;
 use super::identity::is_plain;
 use super::incoming::{IncomingMail, Parsed};
-use super::{automatic, html, quoted};
+use super::{attachments, automatic, html, quoted};
 use crate::types::{ChatKey, Message};
 
 /// The longest text that is taken; the rest is cut, and `extra.cut` says so.
@@ -22,8 +22,6 @@ pub(crate) const TEXT_BYTES_MAX: usize = 128 * 1024;
 const QUOTED_BYTES_MAX: usize = 32 * 1024;
 /// The longest subject, file name or name.
 const LINE_CHARS_MAX: usize = 200;
-/// Attachments that are told of.
-const ATTACHMENTS_MAX: usize = 32;
 /// `References` that are kept: the first, and so many of the last.
 const REFERENCES_MAX: usize = 10;
 
@@ -33,12 +31,16 @@ impl Email {
         let Some(mail) = MessageParser::default().parse(raw) else {
             return Parsed::Bad("the email has no headers".to_owned());
         };
+        let automated = |kind| match self.bounce(&mail) {
+            Some(failure) => Parsed::Bounce(kind, Box::new(failure)),
+            None => Parsed::Silent(kind),
+        };
         let from = match author(&mail) {
             Ok(from) => from,
             // A bounce need not have one.
             Err(why) => {
                 let kind = automatic::automatic(mail.headers_raw(), "", &content_type(&mail));
-                return kind.map_or_else(|| Parsed::Bad(why.to_owned()), Parsed::Silent);
+                return kind.map_or_else(|| Parsed::Bad(why.to_owned()), automated);
             }
         };
         if self.is_own(&from) || self.is_own_id(id) {
@@ -46,7 +48,7 @@ impl Email {
         }
         let kind = automatic::automatic(mail.headers_raw(), &from, &content_type(&mail));
         if let Some(kind) = kind {
-            return Parsed::Silent(kind);
+            return automated(kind);
         }
         let subject = line(mail.subject().unwrap_or_default());
         let replied = ids(mail.in_reply_to());
@@ -57,11 +59,9 @@ impl Email {
         if references.len() > REFERENCES_MAX {
             references.drain(1..references.len() - (REFERENCES_MAX - 1));
         }
-        let message = self.message(id, from, &mail, &subject, replied.first());
+        let (message, files) = self.message(id, from, &mail, &subject, replied.first());
         let message_id = mail.message_id().filter(|named| *named == id && is_plain(id));
         let message_id = message_id.map(str::to_owned);
-        let attached = mail.attachments().take(ATTACHMENTS_MAX);
-        let files = attached.map(|part| Bytes::copy_from_slice(part.contents())).collect();
         Parsed::IncomingMail(Box::new(IncomingMail {
             message,
             message_id,
@@ -78,7 +78,7 @@ impl Email {
         mail: &Mail<'_>,
         subject: &str,
         in_reply_to: Option<&String>,
-    ) -> Message {
+    ) -> (Message, Vec<Bytes>) {
         let bodies: Vec<String> = mail.text_bodies().filter_map(text_of).collect();
         let mut whole = bodies.join("\n");
         if whole.is_empty() {
@@ -88,22 +88,28 @@ impl Email {
         let (own, rest) = quoted::split(&whole);
         let text = cut(own, TEXT_BYTES_MAX);
         let is_cut = text.len() < own.len();
-        let attachments: Vec<_> = mail
-            .attachments()
-            .take(ATTACHMENTS_MAX)
-            .map(|part| {
+        let attached = attachments::list(mail, !text.trim().is_empty());
+        let files =
+            attached.iter().map(|one| Bytes::copy_from_slice(one.part.contents())).collect();
+        let attachments: Vec<_> = attached
+            .iter()
+            .map(|attachments::Attachment { part, is_decoration }| {
                 let kind = part.content_type().map(|kind| {
                     line(&format!("{}/{}", kind.ctype(), kind.subtype().unwrap_or_default()))
                 });
-                json!({
+                let mut listed = json!({
                     "name": part.attachment_name().map(line),
                     "type": kind,
                     "bytes": part.contents().len(),
-                })
+                });
+                if *is_decoration {
+                    listed["decoration"] = true.into();
+                }
+                listed
             })
             .collect();
         let mut taken = Message::text(id, ChatKey::new(&self.id, from), text);
-        if taken.text.is_empty() && !attachments.is_empty() {
+        if taken.text.is_empty() && attached.iter().any(|one| !one.is_decoration) {
             taken.kind = "file".to_owned();
         }
         let name = mail.from().and_then(|from| from.first()).and_then(|from| from.name());
@@ -119,7 +125,7 @@ impl Email {
             "cut": is_cut,
             "attachments": attachments,
         });
-        taken
+        (taken, files)
     }
 }
 

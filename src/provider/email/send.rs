@@ -22,6 +22,7 @@ use lettre::{Address, Message};
 use super::account::{Email, OWN_IDS, PATIENCE};
 use super::identity::digest;
 use super::server::{Login, Security, Server};
+use super::smtp_errors::{Stage, failed};
 use super::thread::{Answerable, Thread, load};
 use crate::content::Content;
 use crate::provider::{DeliverError, Delivery, SendError, SentId, format};
@@ -32,23 +33,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(5 * 60);
 const VERDICT_MAX: Duration = Duration::from_secs((3 + 10) * 60);
 /// Commands before the text: its greeting, TLS, a login, from whom, to whom, and that text comes.
 const ANSWERS: u32 = 6;
-/// When a server that is busy is asked again.
-const LATER: Duration = Duration::from_secs(30);
-/// When a server that has taken all it takes in a day is asked again.
-const DAILY: Duration = Duration::from_secs(3_600);
 
 const MECHANISMS: [Mechanism; 2] = [Mechanism::Plain, Mechanism::Login];
-
-/// Where a send stood when it failed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    /// Before the server knew of any mail.
-    Hello,
-    /// It knew from whom and to whom.
-    Envelope,
-    /// It had the text.
-    Text,
-}
 
 impl Email {
     /// Sends one reply.
@@ -232,12 +218,16 @@ impl Email {
                     let token = tokio::time::timeout(self.answer_max(), token()).await;
                     let token = token
                         .map_err(|_| not_found("timed out getting an access token".to_owned()))?;
-                    let why = |error| not_found(format!("failed to get an access token: {error}"));
+                    let why = |error| SendError::Misconfigured {
+                        why: format!(
+                            "failed to get an access token: {error}; check the OAuth2 credentials"
+                        ),
+                    };
                     (token.map_err(why)?, &[Mechanism::Xoauth2][..])
                 }
             };
             let credentials = Credentials::new(user.clone(), secret);
-            self.answer(Stage::Hello, connection.auth(mechanisms, &credentials)).await?;
+            self.answer(Stage::Login, connection.auth(mechanisms, &credentials)).await?;
         }
         let mut with = Vec::new();
         if !AsRef::<str>::as_ref(&to).is_ascii() {
@@ -250,7 +240,7 @@ impl Email {
             with.push(MailParameter::SmtpUtfEight);
         }
         let from = Mail::new(Some(self.address.clone()), with);
-        self.answer(Stage::Envelope, connection.command(from)).await?;
+        self.answer(Stage::Sender, connection.command(from)).await?;
         let rcpt = Rcpt::new(to, Vec::new());
         self.answer(Stage::Envelope, connection.command(rcpt)).await?;
         let begun = self.answer(Stage::Envelope, connection.command(Data)).await?;
@@ -270,31 +260,6 @@ fn reply_subject(subject: &str) -> String {
         rest = rest[head.len()..].trim_start();
     }
     format!("Re: {rest}").trim().to_owned()
-}
-
-fn failed(error: &SmtpError, stage: Stage) -> SendError {
-    let mut why = error.to_string();
-    if let Some(cause) = std::error::Error::source(error) {
-        why = format!("{why}: {cause}");
-    }
-    // Gmail's limit of a day: a 5xx that passes.
-    if why.split_whitespace().any(|word| word == "5.4.5") {
-        return SendError::RateLimited { retry_after: DAILY };
-    }
-    match error.status().map(u16::from) {
-        // A full mailbox, or a domain that nobody has: it may pass, and no other mail waits for it.
-        Some(450 | 452) => SendError::Transport { why },
-        Some(400..500) => SendError::RateLimited { retry_after: LATER },
-        // It will not have this bot: a password that somebody has to renew.
-        Some(530 | 534 | 535 | 538) => {
-            let why = format!("{why}; the server rejected the login, so update the credentials");
-            SendError::Misconfigured { why }
-        }
-        Some(_) if stage != Stage::Hello => SendError::Refused { why },
-        Some(_) => SendError::Transport { why },
-        None if stage == Stage::Text => SendError::OutcomeUnknown { why },
-        None => SendError::Transport { why },
-    }
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::types::Message;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A user who has not written for 24 hours (7 days with a tag) is not written to.
-const WINDOW_CLOSED: [(u64, u64); 5] =
+pub(super) const WINDOW_CLOSED: [(u64, u64); 5] =
     [(131_047, 0), (10, 2_018_065), (10, 2_018_278), (10, 2_534_022), (470, 0)];
 
 /// This person is not to be written to: they have blocked the page, or another app has the conversation.
@@ -37,7 +37,7 @@ const TOO_FAST: [(u64, u64); 11] = [
 ];
 
 /// Codes that pass: the service's own trouble.
-const PASSES: [u64; 5] = [1, 2, 131_000, 131_016, 133_004];
+const PASSES: [u64; 6] = [1, 2, 131_000, 131_016, 131_057, 133_004];
 
 /// Codes of a token that has to be renewed, and of a permission that is missing: a person has to see to it.
 fn is_access(code: u64) -> bool {
@@ -74,6 +74,7 @@ impl Meta {
         let said = answer.json();
         self.note_limits(account, &answer, &said);
         if (200..300).contains(&answer.status) {
+            self.unexplained.succeeded(account, user);
             let id = said.pointer("/messages/0/id").or_else(|| said.get("message_id"));
             let id = id.and_then(Value::as_str).filter(|id| !id.is_empty());
             return id.map(|id| SentId(id.to_owned())).ok_or_else(|| answer.foreign().into());
@@ -82,7 +83,7 @@ impl Meta {
         if (code("/error/code"), code("/error/error_subcode")) == SENT {
             return Ok(SentId::default());
         }
-        Err(fault(&answer, &said))
+        Err(self.unexplained.limit(account, user, &said, fault(&answer, &said)))
     }
 }
 

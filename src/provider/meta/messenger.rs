@@ -89,11 +89,17 @@ impl Unpacking<'_> {
         let Some(id) = text(message, "mid") else { return self.bad(at, "missing message id") };
         let attachments = list(message, "attachments");
         let kind = match attachments.first() {
+            Some(attachment) if is_sticker(attachment) => "sticker",
             Some(attachment) => text(attachment, "type").unwrap_or("attachment"),
             None => "text",
         };
         let thumb = attachments.first().is_some_and(is_thumb).then_some("👍");
         let said = text(message, "text").or(thumb).unwrap_or_default();
+        // A mention in a story is addressed to the user's followers, so it is not an answer.
+        let is_empty = attachments.is_empty() && message.get("quick_reply").is_none();
+        if said.is_empty() && (is_empty || kind == "story_mention") {
+            return self.unknown(format!("message {kind} without content"));
+        }
         let mut taken = Message::text(id, self.meta.chat(account, sender), said);
         taken.kind = kind.to_owned();
         let inside = |field: &str, part: &str| message.get(field).and_then(|it| it.get(part));
@@ -168,9 +174,16 @@ fn is_thumb(attachment: &Value) -> bool {
     matches!(id, Some(369_239_263_222_822 | 369_239_343_222_814 | 369_239_383_222_810))
 }
 
+/// Messenger sends a sticker with its own type, or as an image that has a sticker id.
+fn is_sticker(attachment: &Value) -> bool {
+    text(attachment, "type") == Some("sticker")
+        || attachment.pointer("/payload/sticker_id").is_some()
+}
+
 /// What was attached, in the form that is the same everywhere. It is loaded by its address.
 fn received(attachment: &Value) -> Received {
     let kind = match text(attachment, "type") {
+        _ if is_sticker(attachment) => MediaKind::Sticker,
         Some("image") => MediaKind::Photo,
         Some("video") => MediaKind::Video,
         Some("audio") => MediaKind::Audio,

@@ -24,12 +24,14 @@
 //! Texts, button presses, files and forms from users start a turn. Edits, deletions, reactions and
 //! the business's own messages do not, because a conversation would mistake them for answers.
 
+mod failure;
 pub(crate) mod files;
 pub(crate) mod graph;
 pub(crate) mod identity;
 mod limits;
 pub(crate) mod messenger;
 pub(crate) mod send;
+mod unexplained;
 pub(crate) mod unpack;
 pub(crate) mod whatsapp;
 
@@ -85,6 +87,7 @@ pub struct Meta {
     known: identity::ChatNames,
     per_second: u32,
     pauses: AccountPauses,
+    unexplained: unexplained::Unexplained,
 }
 
 /// An access token. Never shown.
@@ -142,6 +145,7 @@ impl Meta {
             accounts,
             client,
             known,
+            unexplained: unexplained::Unexplained::default(),
         }
     }
 
@@ -197,12 +201,12 @@ impl Meta {
         }
         match decode::<unpack::Envelope>(&request.body) {
             Ok(envelope) => {
-                let (mut batch, seen) = self.unpack(envelope);
+                let unpack::Unpacking { mut batch, seen, failures, .. } = self.unpack(envelope);
                 if let Err(error) = self.identify(&mut batch, seen, link).await {
                     self.known.forget();
                     return unavailable(error.to_string(), Duration::from_secs(1));
                 }
-                batch.answer(&self.id, link, store).await
+                batch.answer_with(&self.id, link, store, failures).await
             }
             Err(response) => response,
         }
@@ -245,6 +249,11 @@ impl Provider for Meta {
         _lease: &SendLease,
     ) -> Result<SentId, SendError> {
         self.send_part(delivery, content).await
+    }
+
+    fn tracking_id(&self, reply_id: &str) -> Option<String> {
+        // WhatsApp's statuses repeat `biz_opaque_callback_data`. The other APIs report no failures.
+        (self.surface == Surface::WhatsApp).then(|| reply_id.to_owned())
     }
 
     async fn gesture(&self, message: &Message, gesture: &Gesture) -> Result<(), SendError> {

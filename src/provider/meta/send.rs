@@ -123,10 +123,13 @@ impl Surface {
                     read["typing_indicator"] = json!({ "type": "text" });
                     read
                 }
-                Gesture::React(emoji) => json!({
-                    "messaging_product": "whatsapp", "to": user, "type": "reaction",
-                    "reaction": { "message_id": id, "emoji": emoji },
-                }),
+                Gesture::React(emoji) => {
+                    let (field, to, whom) = recipient(user);
+                    json!({
+                        "messaging_product": "whatsapp", "recipient_type": whom, field: to,
+                        "type": "reaction", "reaction": { "message_id": id, "emoji": emoji },
+                    })
+                }
             });
         }
         let action = match gesture {
@@ -167,13 +170,18 @@ fn message(content: &Content) -> Value {
     message
 }
 
-fn whatsapp(delivery: &Delivery, content: &Content, user: &str) -> Value {
+/// Returns the field that names a WhatsApp recipient, its value, and the recipient's type.
+fn recipient(user: &str) -> (&'static str, &str, &'static str) {
     // A number is written to as such, an id of one who hides it by another field.
-    let (field, to, whom) = match user.strip_prefix(GROUP) {
+    match user.strip_prefix(GROUP) {
         Some(group) => ("to", group, "group"),
         None if user.bytes().all(|b| b.is_ascii_digit()) => ("to", user, "individual"),
         None => ("recipient", user, "individual"),
-    };
+    }
+}
+
+fn whatsapp(delivery: &Delivery, content: &Content, user: &str) -> Value {
+    let (field, to, whom) = recipient(user);
     let (kind, said) = whatsapp_object(content);
     let mut body = json!({
         "messaging_product": "whatsapp",

@@ -3,11 +3,14 @@
 //! Only the frame is decoded strictly. Everything inside is looked at as it is: a field that is
 //! missing, new or of another type makes one item bad or unknown, and never the request.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::identity::Identity;
 use super::{Meta, Surface};
+use crate::provider::DeliveryFailure;
 use crate::provider::batch::{BadItem, Batch};
 
 /// The frame of what Meta posts.
@@ -24,12 +27,19 @@ pub(crate) struct Unpacking<'a> {
     pub(crate) batch: Batch,
     /// Who wrote, where they have an id of WhatsApp's.
     pub(crate) seen: Vec<Identity>,
+    /// The details of failed receipts, by the platform's message id.
+    pub(crate) failures: BTreeMap<String, DeliveryFailure>,
 }
 
 impl Meta {
     /// Unpacks a request.
-    pub(crate) fn unpack(&self, envelope: Envelope) -> (Batch, Vec<Identity>) {
-        let mut unpacking = Unpacking { meta: self, batch: Batch::default(), seen: Vec::new() };
+    pub(crate) fn unpack(&self, envelope: Envelope) -> Unpacking<'_> {
+        let mut unpacking = Unpacking {
+            meta: self,
+            batch: Batch::default(),
+            seen: Vec::new(),
+            failures: BTreeMap::new(),
+        };
         let expected = match self.surface {
             Surface::WhatsApp => "whatsapp_business_account",
             Surface::Messenger => "page",
@@ -37,7 +47,7 @@ impl Meta {
         };
         if envelope.object != expected {
             unpacking.unknown(format!("object {}", envelope.object));
-            return (unpacking.batch, unpacking.seen);
+            return unpacking;
         }
         for (n, entry) in envelope.entry.iter().enumerate() {
             let at = format!("entry[{n}]");
@@ -46,7 +56,7 @@ impl Meta {
                 Surface::Messenger | Surface::Instagram => unpacking.messenger_entry(entry, &at),
             }
         }
-        (unpacking.batch, unpacking.seen)
+        unpacking
     }
 }
 

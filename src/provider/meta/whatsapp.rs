@@ -144,14 +144,18 @@ impl Unpacking<'_> {
             Some("failed") => ReceiptState::Failed,
             other => return self.unknown(format!("status {}", other.unwrap_or("without name"))),
         };
-        self.batch.receipts.push(Receipt {
+        let receipt = Receipt {
             chat: self.meta.chat(account, user),
             sent: sent.to_owned(),
             state,
             at_ms: at_ms(status.get("timestamp")).unwrap_or_default(),
             why: list(status, "errors").first().map(said),
             watermark: false,
-        });
+        };
+        if let Some(failure) = super::failure::from_status(status, account, &receipt) {
+            self.failures.insert(sent.to_owned(), failure);
+        }
+        self.batch.receipts.push(receipt);
     }
 }
 

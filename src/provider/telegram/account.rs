@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 
@@ -16,9 +16,21 @@ use crate::provider::{Closed, ProviderError};
 use crate::types::ChatKey;
 
 /// Where the Bot API is, unless said otherwise.
-const API: &str = "https://api.telegram.org";
+pub(super) const API: &str = "https://api.telegram.org";
 /// How often it is tried to set the webhook, each time after the wait that is asked for.
 const SET_TRIES_MAX: u32 = 10;
+/// The age in seconds up to which a webhook error can explain pending updates.
+const RECENT_ERROR_S: u64 = 600;
+
+fn now_s() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
+/// Returns the bot that a command names, as in `/order@shop_bot`.
+pub(super) fn addressee(message: &Value) -> Option<&str> {
+    let text = message.get("text").or_else(|| message.get("caption"))?.as_str()?;
+    Some(text.strip_prefix('/')?.split_whitespace().next()?.split_once('@')?.1)
+}
 
 /// A Telegram provider. See the [module documentation](crate::provider::telegram) for details.
 /// Cheap to clone.
@@ -78,6 +90,9 @@ impl Telegram {
     }
 
     /// Sets the base URL of the Bot API, for a local Bot API server or a mock.
+    ///
+    /// A server that runs with `--local` stores incoming files on its disk. To download them, mount
+    /// its working directory at the same path on every replica.
     #[must_use]
     pub fn base_url(mut self, url: impl Into<String>) -> Self {
         self.base_url = url.into().trim_end_matches('/').to_owned();
@@ -118,35 +133,66 @@ impl Telegram {
         ChatKey::new(&self.id, chat.to_string())
     }
 
-    /// Asks for the bot's own name, beside whatever else is done: nothing waits for it.
+    /// Requests the bot's username in the background.
     pub(crate) fn learn_name(&self) {
         let telegram = self.clone();
         tokio::spawn(async move {
-            if telegram.name.get().is_some() {
-                return;
-            }
-            match telegram.call("getMe", None, api::PATIENCE).await {
-                Ok(me) => {
-                    let all = me.get("can_read_all_group_messages").and_then(Value::as_bool);
-                    telegram.hears_all.get_or_init(|| all == Some(true));
-                    let name = me.get("username").and_then(Value::as_str);
-                    if let Some(name) = name {
-                        telegram.name.get_or_init(|| name.to_owned());
-                    }
-                }
-                Err(fault) => {
-                    tracing::debug!(
-                        provider = %telegram.id,
-                        %fault,
-                        "failed to get the bot's username"
-                    )
-                }
+            if let Err(fault) = telegram.fetch_name().await {
+                tracing::debug!(provider = %telegram.id, %fault, "failed to get the bot's username");
             }
         });
     }
 
+    async fn fetch_name(&self) -> Result<(), BotApiError> {
+        if self.name.get().is_none() {
+            let me = self.call("getMe", None, api::PATIENCE).await?;
+            let all = me.get("can_read_all_group_messages").and_then(Value::as_bool);
+            self.hears_all.get_or_init(|| all == Some(true));
+            if let Some(name) = me.get("username").and_then(Value::as_str) {
+                self.name.get_or_init(|| name.to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the bot's username if one of `updates` is a command that names a bot. After an
+    /// error, the updates must be redelivered.
+    pub(crate) async fn require_name(&self, updates: &[Value]) -> Result<(), String> {
+        let names_bot = |update: &Value| {
+            let message = update.get("message").or_else(|| update.get("channel_post"));
+            message.and_then(addressee).is_some()
+        };
+        if self.name.get().is_some() || !updates.iter().any(names_bot) {
+            return Ok(());
+        }
+        match self.fetch_name().await {
+            // A mock server may not implement the method, and a retry would not change that.
+            Ok(()) | Err(BotApiError::Said { code: 400 | 404, .. }) => Ok(()),
+            Err(fault) => {
+                let why = format!("failed to get the bot's username: {fault}");
+                tracing::warn!(provider = %self.id, %why, "cannot handle a command yet; retrying");
+                Err(why)
+            }
+        }
+    }
+
+    /// Returns the time of the last webhook error, which Telegram retains after later successes. If
+    /// the request fails, returns the current time.
+    pub(crate) async fn last_webhook_error(&self) -> u64 {
+        match self.call("getWebhookInfo", None, api::PATIENCE).await {
+            Ok(info) => info.get("last_error_date").and_then(Value::as_u64).unwrap_or_default(),
+            Err(_) => now_s(),
+        }
+    }
+
     /// Looks now and then whether Telegram still reaches the webhook, until it is told otherwise.
-    pub(crate) async fn watch_webhook(&self, url: &str, secret: &Secret, link: &Link) -> Closed {
+    pub(crate) async fn watch_webhook(
+        &self,
+        url: &str,
+        secret: &Secret,
+        link: &Link,
+        old_error: u64,
+    ) -> Closed {
         let mut failed_at = 0;
         loop {
             tokio::time::sleep(Duration::from_secs(self.poll_s)).await;
@@ -180,14 +226,16 @@ impl Telegram {
                 }
             }
             let last = info.get("last_error_date").and_then(Value::as_u64).unwrap_or_default();
-            if last > failed_at {
+            let waiting =
+                info.get("pending_update_count").and_then(Value::as_u64).unwrap_or_default();
+            // An error from before the start counts only if it still holds up updates.
+            let persists = waiting > 0 && now_s().saturating_sub(last) < RECENT_ERROR_S;
+            if last > failed_at && (last > old_error || persists) {
                 failed_at = last;
                 let said = info.get("last_error_message").and_then(Value::as_str);
-                let waiting = info.get("pending_update_count").and_then(Value::as_u64);
                 bad(format!(
-                    "Telegram cannot deliver to the webhook: {}; {} updates are pending",
+                    "Telegram cannot deliver to the webhook: {}; {waiting} updates are pending",
                     said.unwrap_or("no reason given"),
-                    waiting.unwrap_or_default()
                 ));
                 continue;
             }

@@ -29,6 +29,8 @@
 //! group's id changes when it becomes a supergroup. The [`ChatMoved`](crate::bot::Event) event
 //! reports this, and replies to the old id are sent to the new one.
 //!
+//! Each user's direct messages to a channel are also a separate chat (`-100123/dm7`).
+//!
 //! # Handled updates
 //!
 //! User messages and button presses start a turn. Edits, membership changes and messages from other
@@ -40,7 +42,10 @@ pub(crate) mod edit;
 pub mod entities;
 pub(crate) mod load;
 pub(crate) mod poll;
+mod reaction;
+mod rich;
 pub(crate) mod send;
+mod topic;
 pub(crate) mod update;
 
 use std::sync::Arc;
@@ -53,7 +58,7 @@ use serde_json::Value;
 
 use super::batch::Batch;
 use super::link::Link;
-use super::webhook::post::{ErrorBody, decode};
+use super::webhook::post::{ErrorBody, decode, unavailable};
 use super::{
     Capabilities, Closed, Delivery, FileError, Gesture, Pace, Provider, ProviderError, Rate,
     SendError, SendLease, SentId, Webhook, WebhookRequest, WebhookResponse,
@@ -91,12 +96,13 @@ impl Provider for Telegram {
                 poll::Poller { telegram: self, link, rival }.run().await
             }
             Some((url, secret)) => {
+                let old_error = self.last_webhook_error().await;
                 self.set_webhook(url, secret).await?;
                 link.connected(&self.id, true);
                 tokio::select! {
                     biased;
                     () = link.closing() => Ok(Closed::Asked),
-                    closed = self.watch_webhook(url, secret, &link) => Ok(closed),
+                    closed = self.watch_webhook(url, secret, &link, old_error) => Ok(closed),
                 }
             }
         }
@@ -189,6 +195,9 @@ impl Webhook for Telegram {
         }
         match decode::<Value>(&request.body) {
             Ok(update) => {
+                if let Err(why) = self.require_name(std::slice::from_ref(&update)).await {
+                    return unavailable(why, Duration::from_secs(1));
+                }
                 let mut batch = Batch::default();
                 self.unpack(&update, "update", &mut batch);
                 let pressed = presses(&batch.messages);

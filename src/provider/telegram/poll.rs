@@ -23,6 +23,8 @@ const CONFLICT_TOLD: Duration = Duration::from_secs(600);
 /// Between two questions after trouble, at first and at most.
 const TROUBLE_WAIT: Duration = Duration::from_millis(250);
 const TROUBLE_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The delay before the next attempt to get the bot's username.
+const NAME_WAIT: Duration = Duration::from_secs(1);
 /// What an answer may take beyond the time it was to wait for updates.
 const GRACE: Duration = Duration::from_secs(10);
 /// Updates asked for at once: what Telegram gives at most.
@@ -176,6 +178,8 @@ impl Poller<'_> {
                 return Err(DeliverError::Unavailable { why, retry_after: TROUBLE_WAIT_MAX });
             }
         };
+        let named = self.telegram.require_name(updates).await;
+        named.map_err(|why| DeliverError::Unavailable { why, retry_after: NAME_WAIT })?;
         let mut batch = Batch::default();
         for (n, update) in updates.iter().enumerate() {
             self.telegram.unpack(update, &format!("updates[{n}]"), &mut batch);

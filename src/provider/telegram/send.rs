@@ -4,6 +4,8 @@ use serde_json::{Value, json};
 
 use super::account::Telegram;
 use super::api::{BotApiError, PATIENCE, send_error};
+use super::reaction;
+use super::topic::Topic;
 use crate::content::{Bound, Button, Content, Kind, Media, MediaKind, Platform, Run, Unit};
 use crate::provider::api_client::Foreign;
 use crate::provider::form::Form;
@@ -77,9 +79,11 @@ impl Telegram {
     ) -> Result<(), SendError> {
         let Some((chat, topic)) = place(&message.chat.chat) else { return Ok(()) };
         let (method, mut body) = match gesture {
+            // Telegram does not support chat actions in direct messages to a channel.
+            Gesture::Typing if matches!(topic, Some(Topic::Direct(_))) => return Ok(()),
             Gesture::Typing => ("sendChatAction", json!({ "action": "typing" })),
             Gesture::React(emoji) => {
-                let reaction = json!([{ "type": "emoji", "emoji": emoji }]);
+                let reaction = json!([{ "type": "emoji", "emoji": reaction::accepted(emoji) }]);
                 let id = message.extra.get("message_id");
                 ("setMessageReaction", json!({ "message_id": id, "reaction": reaction }))
             }
@@ -87,7 +91,7 @@ impl Telegram {
         };
         body["chat_id"] = chat.into();
         if let (Gesture::Typing, Some(topic)) = (gesture, topic) {
-            body["message_thread_id"] = topic.into();
+            topic.address(&mut body);
         }
         self.call(method, &body, PATIENCE).await.map(drop).map_err(send_error)
     }
@@ -95,7 +99,7 @@ impl Telegram {
     async fn send_to(
         &self,
         chat: i64,
-        topic: Option<i64>,
+        topic: Option<Topic>,
         content: &Content,
     ) -> Result<Value, BotApiError> {
         let (method, mut body) = call(content);
@@ -106,7 +110,7 @@ impl Telegram {
         }
         body["chat_id"] = chat.into();
         if let Some(topic) = topic {
-            body["message_thread_id"] = topic.into();
+            topic.address(&mut body);
         }
         let media = content.media.as_ref().and_then(|media| Some((media, media.bytes()?)));
         match media {
@@ -120,9 +124,9 @@ impl Telegram {
 }
 
 /// A chat's id, and the topic's in it.
-pub(crate) fn place(chat: &str) -> Option<(i64, Option<i64>)> {
+pub(crate) fn place(chat: &str) -> Option<(i64, Option<Topic>)> {
     match chat.split_once('/') {
-        Some((chat, topic)) => Some((chat.parse().ok()?, Some(topic.parse().ok()?))),
+        Some((chat, topic)) => Some((chat.parse().ok()?, Some(Topic::parse(topic)?))),
         None => Some((chat.parse().ok()?, None)),
     }
 }

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::account::Telegram;
+use super::account::{Telegram, addressee};
 use super::entities::marked;
+use super::rich;
+use super::topic::Topic;
 use crate::content::{Choice, Contact, File, Location, MediaKind, Received};
 use crate::provider::batch::{BadItem, Batch};
 use crate::types::{ChatKey, Message};
@@ -82,8 +84,12 @@ impl Telegram {
         if is("/is_automatic_forward") {
             return Some("post of the linked channel");
         }
-        let text = message.get("text")?.as_str()?;
-        let (_, meant) = text.strip_prefix('/')?.split_whitespace().next()?.split_once('@')?;
+        if message.pointer("/direct_messages_topic/user").is_some()
+            && message.get("sender_chat").is_some()
+        {
+            return Some("direct message from the channel");
+        }
+        let meant = addressee(message)?;
         let own = self.name.get().is_none_or(|name| name.eq_ignore_ascii_case(meant));
         (!own).then_some("command for another bot")
     }
@@ -102,9 +108,7 @@ impl Telegram {
             (None, Some(caption)) => (caption, "caption_entities"),
             (None, None) => ("", "entities"),
         };
-        let mut rich = Vec::new();
-        texts_of(message.get("rich_message").unwrap_or(&Value::Null), &mut rich);
-        let rich = rich.join("\n");
+        let rich = message.get("rich_message").map(rich::text).unwrap_or_default();
         let text = if text.is_empty() { rich.as_str() } else { text };
         let mut taken = Message::text(id, chat, text);
         taken.kind = match (part("text"), kind) {
@@ -133,7 +137,12 @@ impl Telegram {
             "entities": entities.collect::<Vec<Value>>(),
             "content": if part("text").is_some() { &Value::Null } else { message },
         });
-        Ok(taken.with_received(&received(message)))
+        let received = match message.get("rich_message").and_then(rich::first_file) {
+            Some(block) => received(block),
+            None if !rich.is_empty() => Received::Text,
+            None => received(message),
+        };
+        Ok(taken.with_received(&received))
     }
 
     /// A button was pressed.
@@ -177,11 +186,12 @@ impl Telegram {
     fn key(&self, message: &Value, from: Option<&Value>) -> Option<ChatKey> {
         let chat = message.get("chat")?;
         let mut key = self.chat(chat.get("id")?.as_i64()?);
-        // A topic is a chat of its own. Replies in other groups have a thread, too, and are in none.
-        let topic = message.get("is_topic_message").and_then(Value::as_bool) == Some(true);
-        let thread = message.get("message_thread_id").and_then(Value::as_i64);
-        if let Some(thread) = thread.filter(|_| topic) {
-            key.chat = format!("{}/{thread}", key.chat);
+        if let Some(topic) = Topic::of(message) {
+            key.chat = format!("{}/{topic}", key.chat);
+            // A direct messages topic has only one user.
+            if matches!(topic, Topic::Direct(_)) {
+                return Some(key);
+            }
         }
         let group = matches!(chat.get("type")?.as_str()?, "group" | "supergroup");
         // One that speaks in the group's or a channel's name is that; `from` then is the same for all.
@@ -212,9 +222,10 @@ pub(crate) fn presses(messages: &[Message]) -> Vec<String> {
 
 /// What a message holds, in the form that is the same everywhere.
 fn received(message: &Value) -> Received {
-    const FILES: [(&str, MediaKind); 8] = [
+    const FILES: [(&str, MediaKind); 9] = [
         ("photo", MediaKind::Photo),
         ("voice", MediaKind::Voice),
+        ("voice_note", MediaKind::Voice),
         ("audio", MediaKind::Audio),
         ("video", MediaKind::Video),
         ("video_note", MediaKind::Video),
@@ -268,27 +279,15 @@ fn at_ms(message: &Value) -> Option<u64> {
     Some(if date < 100_000_000_000 { date.saturating_mul(1_000) } else { date })
 }
 
-/// The texts of a message of blocks, in order.
-fn texts_of(part: &Value, texts: &mut Vec<String>) {
-    match part {
-        Value::Array(parts) => parts.iter().for_each(|part| texts_of(part, texts)),
-        Value::Object(fields) => {
-            for (name, value) in fields {
-                match value {
-                    Value::String(text) if name == "text" => texts.push(text.clone()),
-                    Value::Array(_) | Value::Object(_) => texts_of(value, texts),
-                    _ => {}
-                }
-            }
-        }
-        _ => {}
-    }
-}
-
 /// What a message holds; nothing that was said, where it only tells what members did.
 fn content(message: &Value) -> Option<&'static str> {
     /// What begins the names of fields that tell of members, topics, calls, payments to others.
-    const SERVICE: [&str; 24] = [
+    const SERVICE: [&str; 29] = [
+        "chat_owner_",
+        "checklist_tasks_",
+        "poll_option_",
+        "paid_message_price",
+        "managed_bot_",
         "new_chat_",
         "left_chat_",
         "delete_chat_",

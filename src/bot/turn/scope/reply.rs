@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Cause, Scope};
-use crate::bot::delivery::{files, gate, priority, send};
+use crate::bot::delivery::{failures, files, gate, priority, send};
 use crate::bot::error::ReplyError;
 use crate::bot::people::history::{Note, Speaker};
 use crate::content::{Content, Part, Platform, fit};
@@ -88,6 +88,8 @@ impl Scope {
         }
         self.typing.stop();
         let capabilities = provider.capabilities();
+        let keep =
+            capabilities.listed.max(failures::retained(&self.services, provider.as_ref(), &id));
         let send = {
             let mut said = self.said.lock();
             said.count += 1;
@@ -97,7 +99,7 @@ impl Scope {
                 body,
                 turn_seq: said.count,
                 deliver: capabilities.sends,
-                keep: capabilities.listed,
+                keep,
             }
         };
         if self.holding.load(Ordering::Acquire) {
