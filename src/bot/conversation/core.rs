@@ -346,10 +346,7 @@ impl Core {
             Arc::make_mut(&mut question).question = Some(token);
         }
         let said = Content { is_question: true, ..Content::clone(&question) };
-        let mut inner = self.inner.lock();
-        inner.question = Some(question);
-        inner.stand.asked = Some(inner.stand.sends);
-        drop(inner);
+        self.inner.lock().question = Some(question);
         self.say(said)
     }
 
@@ -485,6 +482,10 @@ impl Core {
         content: Content,
     ) -> Result<(), ConvoError> {
         let Some(id) = self.next_send(scope) else { return Ok(()) };
+        if content.is_question {
+            let stand = &mut self.inner.lock().stand;
+            stand.asked = stand.sends.checked_sub(1);
+        }
         match scope.send(id, content).await {
             Ok(()) => Ok(()),
             Err(error) => {

@@ -153,6 +153,10 @@ impl TurnRun {
 
     /// Makes the open question return `error` if `reply` is a part of it.
     async fn reject_question(&self, found: OpenConversation, reply: &str, error: SendError) -> End {
+        // The question is repeated when the human hands the chat back.
+        if matches!(self.with_person().await, Ok(Some(_))) {
+            return End::Stopped(found.into_live());
+        }
         let (flow, live) = match found {
             OpenConversation::Memory(live) if live.core.stand().is_asking(&live.core.id, reply) => {
                 (live.flow.plan.name.to_owned(), Some(live))
@@ -168,11 +172,7 @@ impl TurnRun {
             }
             found => return End::Stopped(found.into_live()),
         };
-        // The bot must not send anything while a human has the chat.
-        let is_with_human = matches!(self.with_person().await, Ok(Some(_)));
-        if let Some(live) =
-            live.filter(|live| !is_with_human && live.core.count_rejection() <= REJECTIONS_MAX)
-        {
+        if let Some(live) = live.filter(|live| live.core.count_rejection() <= REJECTIONS_MAX) {
             match self.converse(live, vec![Given::Rejected(error.clone())], false, false).await {
                 End::Failed(failed) | End::FailedForGood(failed) => {
                     if !is_returned_rejection(&failed) {
@@ -189,7 +189,7 @@ impl TurnRun {
             source: error,
         };
         self.runtime.events.error(Some(self.chat()), ended);
-        if let Some(content) = self.runtime.say_on_failure.clone().filter(|_| !is_with_human) {
+        if let Some(content) = self.runtime.say_on_failure.clone() {
             let id = format!("{}/{}/failed", self.scope.chat(), self.scope.origin());
             if let Err(source) = self.scope.send(id.clone(), content).await {
                 let error = RuntimeError::Send { chat: self.chat(), id, source };

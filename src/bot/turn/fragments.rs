@@ -13,49 +13,74 @@ const ALBUMS_MAX: usize = 4;
 /// The longest gap between two parts of a split text. Telegram's timestamps are whole seconds.
 const PASTE_GAP_MS: u64 = 1_000;
 
+/// A message that may continue earlier input.
+pub(super) enum Candidate {
+    Album(AlbumItem),
+    Text { at_ms: u64, is_long: bool, in_conversation: bool },
+}
+
+/// An item of an album, with the state of the chat's conversation.
+pub(super) struct AlbumItem {
+    album: String,
+    /// The digest of the open question, or `None` without a conversation.
+    prompt: Option<String>,
+    refused_answers: u32,
+    is_retried: bool,
+}
+
 impl TurnRun {
+    /// Describes the message if its platform could have sent it as one part of several.
+    pub(super) fn possible_fragment(&self, found: &OpenConversation) -> Option<Candidate> {
+        let message = self.scope.message();
+        let in_conversation =
+            matches!(found, OpenConversation::Memory(_) | OpenConversation::Stored(_));
+        if let Some(album) = message.extra.get("album").filter(|id| !id.is_null()) {
+            let prompt = || found.shown().map(|shown| shown.prompt.clone()).unwrap_or_default();
+            return Some(Candidate::Album(AlbumItem {
+                album: album.to_string(),
+                prompt: in_conversation.then(prompt),
+                refused_answers: found.refused_answers(),
+                is_retried: self.is_retried(found),
+            }));
+        }
+        let part_min = self.scope.platform()?.paste_part_min?;
+        let at_ms = message.extra.get("at_ms").and_then(Value::as_u64)?;
+        let is_long = Unit::Utf16.len(&message.text) >= part_min;
+        let is_text = message.received() == Received::Text;
+        is_text.then_some(Candidate::Text { at_ms, is_long, in_conversation })
+    }
+
     /// Returns `true` if the message continues earlier input and must not be handled as a new one.
     pub(super) async fn is_fragment(
         &self,
-        found: &OpenConversation,
+        candidate: Candidate,
         ctx: &Ctx,
     ) -> Result<bool, RuntimeError> {
-        let message = self.scope.message();
-        if let Some(album) = message.extra.get("album").filter(|id| !id.is_null()) {
-            return Box::pin(self.is_rest_of_album(album.to_string(), found, ctx)).await;
-        }
-        let Some(part_min) = self.scope.platform().and_then(|one| one.paste_part_min) else {
-            return Ok(false);
-        };
-        match message.extra.get("at_ms").and_then(Value::as_u64) {
-            Some(at_ms) if message.received() == Received::Text => {
-                Box::pin(self.is_rest_of_paste(at_ms, part_min, found, ctx)).await
+        match candidate {
+            Candidate::Album(item) => self.is_rest_of_album(item, ctx).await,
+            Candidate::Text { at_ms, is_long, in_conversation } => {
+                let is_answer = is_long && in_conversation && !self.is_aside(ctx);
+                self.is_rest_of_paste(at_ms, is_long, is_answer).await
             }
-            _ => Ok(false),
         }
     }
 
-    async fn is_rest_of_album(
-        &self,
-        id: String,
-        found: &OpenConversation,
-        ctx: &Ctx,
-    ) -> Result<bool, RuntimeError> {
+    async fn is_rest_of_album(&self, item: AlbumItem, ctx: &Ctx) -> Result<bool, RuntimeError> {
         let mut recent = self.recent_input().await?;
-        let prompt = || found.shown().map(|shown| shown.prompt.clone()).unwrap_or_default();
-        let prompt = self.is_answer(found, ctx).then(prompt);
-        if let Some(album) = recent.albums.iter().find(|album| album.id == id) {
+        let prompt = item.prompt.filter(|_| !self.is_aside(ctx));
+        if let Some(album) = recent.albums.iter().find(|album| album.id == item.album) {
             let is_wanted = match prompt {
                 // A step that accepted an item and asks the same question again collects files.
-                Some(_) => album.prompt == prompt && found.refused_answers() == 0,
+                Some(_) => album.prompt == prompt && item.refused_answers == 0,
                 None => album.prompt.is_none() && self.runtime.answers.routes_album_items,
             };
-            return Ok(!is_wanted && !self.is_retried(found));
+            return Ok(!is_wanted && !item.is_retried);
         }
         // If no route matches this item, one may match the caption of the next.
-        if prompt.is_some() || self.runtime.routes.find(&ctx.heard(), false).is_some() {
-            recent.albums.drain(..recent.albums.len().saturating_sub(ALBUMS_MAX - 1));
-            recent.albums.push(Album { id, prompt });
+        if prompt.is_some() || self.runtime.routes.find(ctx.message(), false).is_some() {
+            let surplus = recent.albums.len().saturating_sub(ALBUMS_MAX - 1);
+            recent.albums.drain(..surplus);
+            recent.albums.push(Album { id: item.album, prompt });
             self.store_recent_input(&recent).await;
         }
         Ok(false)
@@ -65,14 +90,12 @@ impl TurnRun {
     async fn is_rest_of_paste(
         &self,
         at_ms: u64,
-        part_min: usize,
-        found: &OpenConversation,
-        ctx: &Ctx,
+        is_long: bool,
+        is_long_answer: bool,
     ) -> Result<bool, RuntimeError> {
         let mut recent = self.recent_input().await?;
         let is_rest = recent.paste_at_ms.is_some_and(|last| last.abs_diff(at_ms) <= PASTE_GAP_MS);
-        let is_long = Unit::Utf16.len(&self.scope.message().text) >= part_min;
-        if is_rest || (is_long && self.is_answer(found, ctx)) {
+        if is_rest || is_long_answer {
             recent.paste_at_ms = is_long.then_some(at_ms);
             self.store_recent_input(&recent).await;
         }
@@ -82,10 +105,9 @@ impl TurnRun {
         Ok(is_rest)
     }
 
-    /// Returns `true` if the message would go to a conversation instead of a route.
-    fn is_answer(&self, found: &OpenConversation, ctx: &Ctx) -> bool {
-        matches!(found, OpenConversation::Memory(_) | OpenConversation::Stored(_))
-            && self.runtime.routes.find_anywhere(&ctx.heard()).is_none()
+    /// Returns `true` if a route would get the message even during a conversation.
+    fn is_aside(&self, ctx: &Ctx) -> bool {
+        self.runtime.routes.find_anywhere(ctx.message()).is_some()
     }
 
     /// Returns `true` if an earlier attempt already gave this message to the conversation.

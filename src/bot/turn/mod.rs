@@ -95,7 +95,8 @@ impl TurnRun {
         let mut ctx = Ctx::new(self.scope.clone(), self.runtime.services.clone());
         let Some(found) = self.for_here(found, &ctx, held).await else { return };
         if let Some(tap) = self.tap() {
-            Box::pin(self.reveal(tap, &found, &mut ctx)).await;
+            let shown = found.shown();
+            Box::pin(self.reveal(tap, shown, &mut ctx)).await;
         }
         let end = match self.hooks(self.hooked(&found), &mut ctx).await {
             Ok(Pass::On) => {
@@ -133,20 +134,12 @@ impl TurnRun {
         if let Some(tap) = self.tap().filter(|tap| self.is_stray(tap, &found)) {
             return Box::pin(self.stray_tap(tap, found, ctx, held)).await;
         }
-        match self.is_fragment(&found, ctx).await {
-            Ok(false) => {}
-            Ok(true) => return End::Stopped(found.into_live()),
-            Err(error) => return self.failed_beside(found, error, held),
-        }
-        let mut was_paused = false;
-        if self.runtime.people.person {
-            match Box::pin(self.scope.end_pause()).await {
-                Ok(paused) => was_paused = paused,
-                Err(source) => return self.retry_with(found, held, source),
+        if let Some(candidate) = self.possible_fragment(&found) {
+            match Box::pin(self.is_fragment(candidate, ctx)).await {
+                Ok(false) => {}
+                Ok(true) => return End::Stopped(found.into_live()),
+                Err(error) => return self.failed_beside(found, error, held),
             }
-        }
-        if was_paused && let OpenConversation::Memory(live) = &found {
-            live.core.restart_wait(self.runtime.clock.now());
         }
         let talks = matches!(found, OpenConversation::Memory(_) | OpenConversation::Stored(_));
         match find_route(ctx, |message| {

@@ -47,8 +47,8 @@ impl TurnRun {
     }
 
     /// Replaces the message in `ctx` with the tap as the user saw it.
-    pub(super) async fn reveal(&self, tap: Box<Tap>, found: &OpenConversation, ctx: &mut Ctx) {
-        let shown = found.shown().filter(|shown| shown.owns(&tap));
+    pub(super) async fn reveal(&self, tap: Box<Tap>, shown: Option<Arc<Shown>>, ctx: &mut Ctx) {
+        let shown = shown.filter(|shown| shown.owns(&tap));
         let choice = match shown.as_ref().and_then(|shown| tap.find(&shown.choices)) {
             Some((id, title)) => Choice::new(id, title),
             None => {

@@ -22,7 +22,7 @@ use lettre::{Address, Message};
 use super::account::{Email, OWN_IDS, PATIENCE};
 use super::identity::digest;
 use super::server::{Login, Security, Server};
-use super::smtp_errors::{Stage, failed};
+use super::smtp_errors::{DAILY, Stage, failed};
 use super::thread::{Answerable, Thread, load};
 use crate::content::Content;
 use crate::provider::{DeliverError, Delivery, SendError, SentId, format};
@@ -163,7 +163,7 @@ impl Email {
         let failure = failed(error, stage);
         if let SendError::RateLimited { retry_after } = failure {
             let is_closing = error.status().map(u16::from) == Some(421);
-            if stage == Stage::Hello || is_closing || retry_after == DAILY {
+            if matches!(stage, Stage::Hello | Stage::Login) || is_closing || retry_after == DAILY {
                 self.pauses.report("", retry_after);
             }
         }

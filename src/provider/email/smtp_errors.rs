@@ -12,7 +12,7 @@ use crate::provider::SendError;
 /// The delay after a temporary rejection.
 const LATER: Duration = Duration::from_secs(30);
 /// The delay after the daily quota is exhausted.
-const DAILY: Duration = Duration::from_secs(3_600);
+pub(super) const DAILY: Duration = Duration::from_secs(3_600);
 /// The enhanced status codes of the daily quotas of Gmail (the first) and Exchange Online.
 const QUOTA_CODES: [&str; 4] = ["5.4.5", "5.1.90", "5.7.232", "5.7.233"];
 /// The words with which a `554 5.2.0` response blames the email and not the account.
