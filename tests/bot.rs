@@ -8,6 +8,7 @@ mod bot {
 
     mod chat_data;
     mod conform;
+    mod content_limits;
     mod conversations;
     mod dialogue;
     mod discord;

@@ -183,7 +183,7 @@ impl BotHandle {
         at: SystemTime,
         content: impl Into<Content>,
     ) -> Result<(), PostError> {
-        let content = self.prepared(&chat.channel, content.into()).await?;
+        let content = self.prepared(chat, content.into()).await?;
         let reminder = Some((reminders::due_ms(at), content));
         reminders::set(self, Authority::Nobody, (key, chat), reminder).await.map(drop)
     }
@@ -231,18 +231,19 @@ impl BotHandle {
     /// The content as it can be kept: its file is the group's, and the platform shows all of it.
     pub(crate) async fn prepared(
         &self,
-        channel: &str,
+        chat: &ChatKey,
         content: Content,
     ) -> Result<Content, PostError> {
         if !self.services.durable {
             return Err(PostError::NotDurable);
         }
         let mut content = files::read(content).await?;
-        if let Some((_, platform)) = self.services.provider(channel) {
+        if let Some((_, platform)) = self.services.provider(&chat.channel) {
             // Nobody would be there to hear of it later.
-            fit(&content, platform)?;
+            fit(&content, platform.in_chat(chat))?;
         }
         files::keep(&*self.services.store, &mut content).await?;
+        record::check_size(chat, &content).map_err(PostError::Invalid)?;
         Ok(content)
     }
 
@@ -253,7 +254,7 @@ impl BotHandle {
         chat: &ChatKey,
         content: Content,
     ) -> Result<(), PostError> {
-        let content = self.prepared(&chat.channel, content).await?;
+        let content = self.prepared(chat, content).await?;
         let admit =
             record::admit(&record::post(id, chat.clone(), &content)).map_err(PostError::Invalid)?;
         // The semaphore is never closed.

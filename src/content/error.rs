@@ -106,6 +106,33 @@ pub enum ContentError {
         /// The limit in bytes.
         max: u64,
     },
+    /// The platform does not accept a file's format.
+    #[error(
+        "{platform} does not accept this {kind} ({mime}): {requirement}; convert the file, or send \
+         it by URL"
+    )]
+    FileFormat {
+        /// The platform's name.
+        platform: String,
+        /// The kind of file.
+        kind: Kind,
+        /// The file's MIME type.
+        mime: String,
+        /// The requirement that the file does not meet.
+        requirement: &'static str,
+    },
+    /// A value, such as a template's name or a MIME type, has an invalid form.
+    #[error("invalid {what} {value:?} for {platform}; {fix}")]
+    Invalid {
+        /// The platform's name.
+        platform: String,
+        /// The name of the invalid value.
+        what: &'static str,
+        /// The value that was passed.
+        value: String,
+        /// How to correct the value.
+        fix: &'static str,
+    },
     /// A location's coordinates are out of range.
     #[error(
         "invalid location {latitude}, {longitude}; use a latitude from -90 to 90 and a \

@@ -1,13 +1,15 @@
 //! What a platform takes of a content, at the call that says it (guarantees O2, O3).
 
+mod attachment;
 mod check;
 mod choices;
+mod formatting;
 
 use self::check::check;
 use super::error::ContentError;
 use super::platform::{Bound, Kind, Platform, Support};
 use super::run::Run;
-use super::said::{Change, Content, Location};
+use super::said::{Change, Contact, Content, Location};
 use super::split::split;
 
 /// Converts content into a sequence of messages that `platform` supports.
@@ -25,12 +27,27 @@ pub fn fit(content: &Content, platform: &Platform) -> Result<Vec<Content>, Conte
     if platform.program || says_nothing || platform.takes_as_it_is(content) {
         return Ok(vec![content.clone()]);
     }
-    for (there, kind) in
-        [(content.template.is_some(), Kind::Template), (is_native(content, platform), Kind::Native)]
-    {
-        if there && platform.support(kind) == Some(Support::Native) {
-            return Ok(vec![content.clone()]);
+    let is_named = |name: &str| name.eq_ignore_ascii_case(&platform.name);
+    let supports = |kind| platform.support(kind) == Some(Support::Native);
+    if content.template.is_some() && supports(Kind::Template) {
+        let mut content = content.clone();
+        if let Some(template) = &mut content.template {
+            platform.rules.adapt_template(template)?;
         }
+        drop_invalid_quote(&mut content, platform);
+        return Ok(vec![content]);
+    }
+    if let Some(native) = content.native.as_ref().filter(|native| is_named(&native.platform))
+        && supports(Kind::Native)
+    {
+        if !native.json.is_object() {
+            let (platform, value) = (platform.name.clone(), native.json.to_string());
+            let (what, fix) = ("native payload", "pass a JSON object");
+            return Err(ContentError::Invalid { platform, what, value, fix });
+        }
+        let mut content = content.clone();
+        drop_invalid_quote(&mut content, platform);
+        return Ok(vec![content]);
     }
     Fitting { platform, content: content.clone(), below: Vec::new() }.fit()
 }
@@ -39,7 +56,7 @@ impl Platform {
     /// Whether a content is one message there, without a look at more than its length.
     pub(crate) fn takes_as_it_is(&self, content: &Content) -> bool {
         let takes =
-            |bound: Bound| content.text.len() <= bound.max && !content.text.trim().is_empty();
+            |bound: Bound| content.text.len() <= bound.max && !self.rules.is_blank(&content.text);
         content.is_plain() && self.text.is_none_or(takes)
     }
 }
@@ -61,9 +78,11 @@ impl Content {
     }
 }
 
-fn is_native(content: &Content, platform: &Platform) -> bool {
-    let named = |name: &str| name.eq_ignore_ascii_case(&platform.name);
-    content.native.as_ref().is_some_and(|native| named(&native.platform))
+/// Removes a quote that the platform would reject, so that the rest of the message is sent.
+fn drop_invalid_quote(content: &mut Content, platform: &Platform) {
+    let quotes = platform.support(Kind::Quote) == Some(Support::Native);
+    let is_valid = |id: &String| !id.trim().is_empty() && platform.rules.accepts_quote(id);
+    content.quote = content.quote.take().filter(|id| quotes && is_valid(id));
 }
 
 struct Fitting<'a> {
@@ -92,42 +111,37 @@ impl Fitting<'_> {
                 return Err(self.unsupported(kind, instead));
             }
         }
-        if !self.shows(Kind::Quote) {
-            self.content.quote = None;
-        }
+        drop_invalid_quote(&mut self.content, self.platform);
         if !self.shows(Kind::Markup) {
             self.content.runs = plain_runs(&self.content);
         }
-        self.media_as_text()?;
+        formatting::spell_out_links(&mut self.content, self.platform);
+        self.attachment()?;
         self.place_and_contact_as_text();
-        self.links_as_text();
+        self.tidy_list();
+        self.links_as_text()?;
         self.choices();
         self.parts()
     }
 
-    fn media_as_text(&mut self) -> Result<(), ContentError> {
-        let Some(media) = self.content.media.as_ref() else { return Ok(()) };
-        let kind = Kind::of(media.kind);
-        let takes = match media.is_file() {
-            true => self.platform.file_max(kind).is_some(),
-            false => self.shows(kind),
-        };
-        if takes {
-            return Ok(());
+    /// Adds a link below the text. Splitting would break a URL, so it must fit into one message.
+    fn link_line(&mut self, title: Option<&str>, url: &str) -> Result<(), ContentError> {
+        if let Some(Bound { max, unit }) = self.platform.text.filter(|bound| !bound.holds(url)) {
+            let (platform, what) = (self.platform.name.clone(), "a URL in the text");
+            return Err(ContentError::TooLong { platform, what, given: unit.len(url), max, unit });
         }
-        let Some(url) = media.url.clone() else {
-            return Err(self.unsupported(kind, "send it as a URL instead"));
-        };
-        let line = match &media.name {
-            Some(name) => format!("{name}: {url}"),
-            None => url,
-        };
-        self.content.media = None;
+        let line = title.map_or_else(|| url.to_owned(), |title| format!("{title}: {url}"));
         self.below.push(Run::plain(line));
         Ok(())
     }
 
     fn place_and_contact_as_text(&mut self) {
+        if let Some(place) = &mut self.content.location {
+            // Platforms show an address only together with a name.
+            let given = [place.name.take(), place.address.take()].into_iter().flatten();
+            let mut given = given.filter(|text| !text.trim().is_empty());
+            (place.name, place.address) = (given.next(), given.next());
+        }
         if !self.shows(Kind::Location)
             && let Some(Location { latitude, longitude, name, address }) =
                 self.content.location.take()
@@ -138,9 +152,11 @@ impl Fitting<'_> {
             let lines: Vec<String> = name.into_iter().chain(address).chain([map]).collect();
             self.below.push(Run::plain(lines.join("\n")));
         }
-        if !self.shows(Kind::Contact)
-            && let Some(contact) = self.content.contact.take()
-        {
+        let shows_contacts = self.shows(Kind::Contact);
+        let as_text = |contact: &mut Contact| {
+            !shows_contacts || contact.name.trim().is_empty() || contact.phone.trim().is_empty()
+        };
+        if let Some(contact) = self.content.contact.take_if(as_text) {
             let both = [contact.name, contact.phone].map(|part| part.trim().to_owned());
             let said: Vec<String> = both.into_iter().filter(|part| !part.is_empty()).collect();
             self.below.push(Run::plain(said.join(": ")));
@@ -187,6 +203,7 @@ impl Fitting<'_> {
             texts.truncate(texts.len() - 1);
             texts.extend(last.into_iter().map(Content::runs));
         }
+        let mut texts = formatting::limit(texts, self.platform);
         if let Some(media) = media {
             let mut part = Content { media: Some(media), ..Content::default() };
             let takes = part.media.as_ref().map(|media| Kind::of(media.kind));

@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::file_details::FileDetails;
 use super::platform::Kind;
+use super::{file_type, url};
 
 /// How a platform displays an attachment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -145,6 +147,9 @@ pub struct Media {
     /// The copy stored in the cluster, for a file passed as a path or as bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<StoredFile>,
+    /// The MIME type that the author set. An upload moves it to `file`.
+    #[serde(default, rename = "mime", skip_serializing_if = "Option::is_none")]
+    pub(crate) declared_type: Option<String>,
     /// The file itself, or where it is read: before the group keeps it, and while it is sent.
     #[serde(skip)]
     pub(crate) local: Option<Source>,
@@ -160,6 +165,8 @@ pub struct StoredFile {
     pub bytes: u64,
     /// The MIME type, such as `image/png`.
     pub mime: String,
+    #[serde(default, skip_serializing_if = "FileDetails::is_empty")]
+    pub(crate) details: FileDetails,
 }
 
 impl Media {
@@ -168,11 +175,19 @@ impl Media {
             Source::Url(url) => (Some(url), None),
             local => (None, Some(local)),
         };
-        Self { kind, url, id: None, name: None, file: None, local }
+        Self { kind, url, id: None, name: None, file: None, declared_type: None, local }
     }
 
     pub(crate) fn known(kind: MediaKind, id: String) -> Self {
-        Self { kind, url: None, id: Some(id), name: None, file: None, local: None }
+        Self {
+            kind,
+            url: None,
+            id: Some(id),
+            name: None,
+            file: None,
+            declared_type: None,
+            local: None,
+        }
     }
 
     /// Returns the contents for a provider to upload, or `None` if the attachment is a URL or a
@@ -186,7 +201,8 @@ impl Media {
 
     /// Returns the MIME type, or `application/octet-stream` if it is unknown.
     pub fn mime(&self) -> &str {
-        self.file.as_ref().map_or("application/octet-stream", |file| &file.mime)
+        let stored = self.file.as_ref().map(|file| file.mime.as_str());
+        stored.or(self.declared_type.as_deref()).unwrap_or(file_type::UNKNOWN)
     }
 
     /// Returns the file's name. If none was set, derives one from the kind and MIME type, such as
@@ -195,35 +211,47 @@ impl Media {
         if let Some(name) = &self.name {
             return name.clone();
         }
-        let kind = Kind::of(self.kind).to_string();
-        let extension = match self.mime() {
-            "image/jpeg" => "jpg",
-            "audio/mpeg" => "mp3",
-            "application/octet-stream" => "bin",
-            mime if mime.starts_with("text/plain") => "txt",
-            mime => mime.rsplit(['/', '+', '-', '.']).next().unwrap_or("bin"),
-        };
-        format!("{kind}.{extension}")
+        format!("{}.{}", Kind::of(self.kind), file_type::extension(self.mime()))
+    }
+
+    /// Records the size, type and details of the file's contents.
+    pub(crate) fn describe(&mut self, bytes: &[u8]) {
+        let detect = || file_type::detect(self.kind, self.name.as_deref(), bytes);
+        let mime = self.declared_type.take().unwrap_or_else(detect);
+        let (sha256, details) = (String::new(), FileDetails::of(bytes));
+        self.file = Some(StoredFile { sha256, bytes: bytes.len() as u64, mime, details });
+    }
+
+    /// Returns the MIME type without parameters, if the file, the author or a name reveals it.
+    pub(crate) fn known_type(&self) -> Option<String> {
+        if self.file.is_some() || self.declared_type.is_some() {
+            return Some(file_type::essence(self.mime()));
+        }
+        let in_url = url::file_name(self.url.as_ref()?).and_then(file_type::by_name);
+        let named = in_url.or_else(|| file_type::by_name(self.name.as_ref()?))?;
+        Some(file_type::for_kind(self.kind, named.to_owned()))
+    }
+
+    /// Returns `true` if the MIME type is known and is not one of `types`.
+    #[cfg(any(feature = "discord", feature = "meta", feature = "telegram"))]
+    pub(crate) fn is_none_of(&self, types: &[&str]) -> bool {
+        self.known_type().is_some_and(|mime| !types.contains(&mime.as_str()))
+    }
+
+    #[cfg(any(feature = "meta", feature = "telegram"))]
+    pub(crate) fn details(&self) -> FileDetails {
+        self.file.as_ref().map(|file| file.details).unwrap_or_default()
     }
 
     /// The same, by what the platform calls it from now on.
     #[cfg(feature = "meta")]
     pub(crate) fn with_id(&self, id: &str) -> Self {
-        Self { name: self.name.clone(), ..Self::known(self.kind, id.to_owned()) }
+        Self { name: Some(self.file_name()), ..Self::known(self.kind, id.to_owned()) }
     }
 
     /// Whether it is a file of the author's, kept or not yet.
     pub(crate) fn is_file(&self) -> bool {
         self.file.is_some() || self.local.is_some()
-    }
-}
-
-/// The type of a file, by its first bytes.
-pub(crate) fn mime_of(bytes: &[u8]) -> String {
-    match infer::get(bytes) {
-        Some(kind) => kind.mime_type().to_owned(),
-        None if std::str::from_utf8(bytes).is_ok() => "text/plain; charset=utf-8".to_owned(),
-        None => "application/octet-stream".to_owned(),
     }
 }
 
@@ -234,9 +262,9 @@ mod tests {
     #[test]
     fn o1_a_file_is_told_by_its_bytes_and_has_a_name() {
         let named = |kind, bytes: &[u8]| {
-            let (sha256, bytes, mime) = (String::new(), bytes.len() as u64, mime_of(bytes));
-            let file = Some(StoredFile { sha256, bytes, mime });
-            Media { file, ..Media::known(kind, String::new()) }.file_name()
+            let mut media = Media::known(kind, String::new());
+            media.describe(bytes);
+            media.file_name()
         };
         assert_eq!(named(MediaKind::Photo, b"\x89PNG\r\n\x1a\n"), "photo.png");
         assert_eq!(named(MediaKind::Photo, b"\xff\xd8\xff\xe0"), "photo.jpg");

@@ -20,6 +20,8 @@
 pub(crate) mod characters;
 mod enclosed;
 mod error;
+mod file_details;
+mod file_type;
 mod fit;
 mod markup;
 mod media;
@@ -27,25 +29,31 @@ mod part;
 mod platform;
 pub(crate) mod positions;
 mod received;
+mod rules;
 mod run;
 mod said;
 mod split;
 pub(crate) mod taps;
+mod url;
 mod words;
 
 pub use error::ContentError;
+pub(crate) use file_type::mime_of;
 pub use fit::fit;
 pub use markup::placeholders;
-pub(crate) use media::mime_of;
 pub use media::{Media, MediaKind, Source, StoredFile};
 pub(crate) use part::Part;
 #[cfg(any(feature = "discord", feature = "email", feature = "meta"))]
 pub(crate) use platform::MEDIA;
 pub use platform::{Bound, Kind, Platform, Support, Unit};
 pub use received::{Choice, File, Received};
+#[cfg(any(feature = "discord", feature = "meta", feature = "telegram"))]
+pub(crate) use rules::Rules;
 pub use run::Run;
 pub use said::{
     Button, Change, Contact, Content, ID_BYTES_MAX, List, Location, Native, Row, Section, Template,
 };
+#[cfg(any(feature = "discord", feature = "telegram"))]
+pub(crate) use url::has_qualified_host;
 pub(crate) use words::{Word, folded, matching_titles, word};
 pub use words::{is_same_word, simplified};

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use unicode_segmentation::UnicodeSegmentation;
 
+use super::rules::{NoRules, Rules};
+use crate::types::ChatKey;
+
 /// The unit in which a platform measures text length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -192,6 +195,8 @@ pub enum Support {
 #[derive(Clone, Debug)]
 pub struct Platform {
     pub(crate) name: String,
+    /// The rules that the limits below cannot express.
+    pub(crate) rules: &'static dyn Rules,
     /// One message's text.
     pub(crate) text: Option<Bound>,
     /// The text beside a medium of those kinds that have one.
@@ -242,6 +247,7 @@ impl Platform {
     pub fn text_only(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
+            rules: &NoRules,
             text: None,
             caption: None,
             pressed: None,
@@ -277,6 +283,24 @@ impl Platform {
     /// [`Content::native`](super::Content::native).
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Returns the description that applies in `chat`. A group can support less than a direct chat.
+    pub(crate) fn in_chat(&self, chat: &ChatKey) -> &Self {
+        self.rules.in_chat(&chat.chat).unwrap_or(self)
+    }
+
+    #[cfg(any(feature = "discord", feature = "meta", feature = "telegram"))]
+    pub(crate) fn rules(self, rules: &'static dyn Rules) -> Self {
+        Self { rules, ..self }
+    }
+
+    /// Removes the support for buttons, links, lists, locations and contacts.
+    #[cfg(feature = "meta")]
+    pub(crate) fn without_interactive_content(mut self) -> Self {
+        let removed = [Kind::Buttons, Kind::Links, Kind::List, Kind::Location, Kind::Contact];
+        self.native.retain(|kind| !removed.contains(kind));
+        Self { buttons: (0, None), rows: (0, None), links: 0, choices: NUMBERED_MAX, ..self }
     }
 
     /// Sets the maximum text length of one message. Longer text is split into several messages.

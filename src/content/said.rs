@@ -331,6 +331,30 @@ impl Content {
         self
     }
 
+    /// Sets the attachment's MIME type, such as `text/csv`. Has no effect without an attachment.
+    ///
+    /// By default, the type is detected from an uploaded file's contents, or from the extension in
+    /// a URL. The type decides in which form a platform receives the attachment. If `mime` is not a
+    /// valid MIME type, the call that sends the content fails.
+    ///
+    /// ```
+    /// use botmesh::Content;
+    ///
+    /// let report = Content::document(b"item;sold\n".to_vec()).mime_type("text/csv");
+    /// let invoice = Content::document("https://shop.example/invoice/7").mime_type("application/pdf");
+    /// ```
+    #[doc(alias("mime", "content_type"))]
+    #[must_use]
+    pub fn mime_type(mut self, mime: impl Into<String>) -> Self {
+        if let Some(media) = &mut self.media {
+            match &mut media.file {
+                Some(file) => file.mime = mime.into(),
+                None => media.declared_type = Some(mime.into()),
+            }
+        }
+        self
+    }
+
     /// Sets a location's name and street address. Has no effect on other content.
     #[must_use]
     pub fn place(mut self, name: impl Into<String>, address: impl Into<String>) -> Self {

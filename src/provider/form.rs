@@ -92,9 +92,14 @@ impl Form {
     }
 
     /// The file of a medium.
-    pub(crate) fn file(mut self, name: &str, media: &Media, bytes: &[u8]) -> Self {
+    pub(crate) fn file(self, name: &str, media: &Media, bytes: &[u8]) -> Self {
+        self.file_as(name, media, media.mime(), bytes)
+    }
+
+    /// Adds the file of `media` under the MIME type `mime`.
+    pub(crate) fn file_as(mut self, name: &str, media: &Media, mime: &str, bytes: &[u8]) -> Self {
         self.body.reserve(bytes.len() + 512);
-        let (name, file, mime) = (quoted(name), quoted(&media.file_name()), quoted(media.mime()));
+        let (name, file, mime) = (quoted(name), quoted(&media.file_name()), quoted(mime));
         let head = format!("name=\"{name}\"; filename=\"{file}\"\r\ncontent-type: {mime}");
         self.part(&head, bytes);
         self

@@ -23,8 +23,10 @@ pub(crate) const FILES: &str = "files/";
 /// The content with the address of its file, where the group keeps that.
 pub(crate) fn addressed(mut content: Content) -> Content {
     if let Some(media) = &mut content.media
-        && let Some(file) = &media.file
+        && let Some(file) = &mut media.file
     {
+        // The details only serve to adapt the file to a platform.
+        file.details = Default::default();
         media.url = Some(format!("{FILES}{}", file.sha256));
     }
     content

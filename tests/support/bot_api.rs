@@ -455,7 +455,9 @@ fn send(
             "parameters": { "migrate_to_chat_id": new },
         }));
     }
-    if let Some(fault) = fault(name, asked) {
+    if let Some(fault) =
+        fault(name, asked).or_else(|| super::content_rules::telegram(name, asked, &files))
+    {
         return error(400, fault);
     }
     if !is_attached(asked, &files) {

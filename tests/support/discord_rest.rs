@@ -205,6 +205,7 @@ fn answer(
 
 fn text(asked: &Value) -> Result<&str, Answer> {
     match asked["content"].as_str() {
+        _ if super::content_rules::discord(asked) => Err(no(400, 50_035, "Invalid Form Body")),
         Some("") if asked["embeds"].is_array() || asked["files"].is_u64() => Ok(""),
         None | Some("") => Err(no(400, 50_006, "Cannot send an empty message")),
         Some(text) if text.chars().count() > 2_000 => Err(no(400, 50_035, "Invalid Form Body")),

@@ -11,8 +11,8 @@ use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::forms;
 use super::forms::Posted;
+use super::{content_rules, forms};
 
 /// What was asked, and by whose token.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,6 +61,7 @@ impl GraphApi {
             .with_state((files.clone(), at));
         let app = axum::Router::new()
             .route("/v23.0/{account}/messages", axum::routing::post(take))
+            .layer(axum::Extension(files.clone()))
             .with_state((Arc::clone(&calls), Arc::clone(&faults)))
             .merge(media);
         let usage = Arc::default();
@@ -159,7 +160,10 @@ async fn upload(
     let (fields, mut posted) = forms::read(&headers, body).await.unwrap();
     let whatsapp = uri.path().ends_with("/media");
     let whole = match whatsapp {
-        true => fields["messaging_product"] == "whatsapp" && fields["type"].is_string(),
+        true => {
+            fields["messaging_product"] == "whatsapp"
+                && fields["type"].as_str().is_some_and(content_rules::whatsapp_uploads)
+        }
         false => fields["message"]["attachment"]["type"].is_string(),
     };
     if !admitted(&headers) || !whole || posted.len() != 1 {
@@ -205,6 +209,7 @@ type Both = (Arc<Mutex<Vec<Call>>>, Arc<Mutex<Faults>>);
 
 async fn take(
     State((calls, faults)): State<Both>,
+    axum::Extension(files): axum::Extension<Files>,
     Path(account): Path<String>,
     headers: HeaderMap,
     Json(body): Json<Value>,
@@ -221,7 +226,7 @@ async fn take(
         let error = json!({ "error": { "code": 190, "message": "no access token" } });
         return (StatusCode::UNAUTHORIZED, Json(error)).into_response();
     };
-    if let Some(fault) = fault(&body) {
+    if let Some(fault) = fault(&body).or_else(|| content_rules::graph(&body, &files.lock())) {
         let error = json!({ "error": { "code": 100, "message": fault } });
         return (StatusCode::BAD_REQUEST, Json(error)).into_response();
     }

@@ -7,6 +7,7 @@
 pub mod api;
 pub mod bot_api;
 pub mod cluster;
+mod content_rules;
 pub mod demo;
 pub mod discord_api;
 mod discord_rest;

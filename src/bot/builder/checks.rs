@@ -8,6 +8,7 @@ use crate::bot::conversation::flow::AnyFlow;
 use crate::bot::error::Fault;
 use crate::bot::schedule::Scheduled;
 use crate::clock::SystemClock;
+use crate::content::{Platform, fit};
 use crate::provider::Provider;
 use crate::store::Feature;
 
@@ -31,7 +32,23 @@ impl BotBuilder {
         if self.providers.is_empty() {
             faults.push(Fault::NoProvider);
         }
+        providers.values().for_each(|provider| self.check_messages(&provider.platform()));
         providers
+    }
+
+    /// Warns of each configured message that `platform` does not accept. This is not a fault,
+    /// because the message may be meant for the bot's other platforms.
+    fn check_messages(&self, platform: &Platform) {
+        let access = self.access.as_ref();
+        for (setting, content) in [
+            ("failure_message", self.say_on_failure.as_ref()),
+            ("denied_message", access.and_then(|access| access.on_refusal.as_ref())),
+            ("rate_limit_message", access.and_then(|access| access.on_limit.as_ref())),
+        ] {
+            if let Some(Err(error)) = content.map(|content| fit(content, platform)) {
+                tracing::warn!(setting, %error, "a configured message cannot be sent");
+            }
+        }
     }
 
     pub(super) fn check_flows(&self, faults: &mut Vec<Fault>) -> HashMap<&'static str, AnyFlow> {

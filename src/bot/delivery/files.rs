@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 use std::path::PathBuf;
 
-use crate::content::{Content, ContentError, Kind, Media, Source, StoredFile, mime_of};
+use crate::content::{Content, ContentError, Kind, Media, Source};
 use crate::provider::SendError;
 use crate::store::{BLOB_BYTES_MAX, CommitError, Store, file_room};
 
@@ -29,8 +29,7 @@ pub(crate) async fn read(mut content: Content) -> Result<Content, ContentError> 
         }
     };
     check(media, bytes.len() as u64)?;
-    let (sha256, mime) = (String::new(), mime_of(&bytes));
-    media.file = Some(StoredFile { sha256, bytes: bytes.len() as u64, mime });
+    media.describe(&bytes);
     media.local = Some(Source::Bytes(bytes));
     Ok(content)
 }

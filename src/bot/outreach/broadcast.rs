@@ -105,9 +105,13 @@ impl Broadcast {
     async fn begin(self) -> Result<(), PostError> {
         let Self { handle, key, chats, mut content, per_second } = self;
         let store = &handle.services.store;
-        let channels: HashSet<&str> = chats.iter().map(|chat| chat.channel.as_str()).collect();
-        for channel in channels {
-            content = handle.prepared(channel, content).await?;
+        // The content is checked once for each set of limits.
+        let mut checked = HashSet::new();
+        for chat in &chats {
+            let platform = handle.services.platforms.get(&chat.channel);
+            if checked.insert(platform.map(|one| std::ptr::from_ref(one.in_chat(chat)).addr())) {
+                content = handle.prepared(chat, content).await?;
+            }
         }
         for chat in &chats {
             let invalid = |error: crate::types::NameError| {

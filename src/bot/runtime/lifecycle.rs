@@ -16,9 +16,9 @@ use crate::bot::delivery::admission::BotInbox;
 use crate::bot::delivery::priority::OF_FAILURE;
 use crate::bot::delivery::send::back_off;
 use crate::bot::delivery::send_state::Sender;
-use crate::bot::error::BotError;
+use crate::bot::error::{BotError, RuntimeError};
 use crate::bot::events::Event;
-use crate::bot::handle::BotHandle;
+use crate::bot::handle::{BotHandle, PostError};
 use crate::bot::options::ProviderSession;
 use crate::bot::outreach;
 use crate::bot::schedule::scheduler;
@@ -268,10 +268,16 @@ pub(crate) fn tell_of_failure(runtime: &Arc<Runtime>, chat: &str, ticket: Ticket
     };
     let (handle, id) =
         (BotHandle { services: runtime.services.clone() }, format!("{OF_FAILURE}{ticket}"));
+    let events = runtime.events.clone();
     runtime.tasks.spawn(async move {
         for attempt in 0..TELL_TRIES_MAX {
             match handle.post_as(id.clone(), &chat, content.clone()).await {
                 Ok(()) => return,
+                Err(PostError::Content(error)) => {
+                    let source = error.into();
+                    let error = RuntimeError::Send { chat: chat.to_string(), id, source };
+                    return events.error(Some(chat.to_string()), error);
+                }
                 Err(error) => tracing::debug!(%chat, %error, "failed to post the failure message"),
             }
             let clock = &handle.services.clock;

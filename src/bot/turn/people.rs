@@ -39,7 +39,7 @@ impl Scope {
         let reminder = match what {
             None => None,
             Some((at, content)) => {
-                let content = handle.prepared(&self.chat().channel, content).await?;
+                let content = handle.prepared(self.chat(), content).await?;
                 Some((reminders::due_ms(at), content))
             }
         };

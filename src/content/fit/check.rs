@@ -1,6 +1,8 @@
 //! Rejects content that no conversion can make acceptable (guarantee O2).
 
-use crate::content::{Content, ContentError, ID_BYTES_MAX, Kind, Location, Media, Platform, Unit};
+use crate::content::{
+    Content, ContentError, ID_BYTES_MAX, Kind, Location, Media, Platform, Unit, file_type, url,
+};
 
 /// What is wrong with a content wherever it is said.
 pub(super) fn check(content: &Content, platform: &Platform) -> Result<(), ContentError> {
@@ -32,8 +34,7 @@ pub(super) fn check(content: &Content, platform: &Platform) -> Result<(), Conten
         check_url(url, platform)?;
     }
     if let Some(media) = &content.media {
-        media.url.as_ref().map_or(Ok(()), |url| check_url(url, platform))?;
-        check_file(media, platform)?;
+        check_media(media, platform)?;
     }
     match &content.location {
         Some(Location { latitude, longitude, .. })
@@ -46,34 +47,28 @@ pub(super) fn check(content: &Content, platform: &Platform) -> Result<(), Conten
     }
 }
 
-/// A file of the author's own: whether the platform takes it, and so much of it.
-fn check_file(media: &Media, platform: &Platform) -> Result<(), ContentError> {
-    let (name, kind) = (|| platform.name.clone(), Kind::of(media.kind));
-    let Some(file) = &media.file else { return Ok(()) };
-    match platform.file_max(kind) {
-        _ if file.bytes == 0 => Err(ContentError::EmptyFile { platform: name(), kind }),
-        Some(max) if file.bytes > max => {
-            let bytes = file.bytes;
-            Err(ContentError::LargeFile { platform: name(), kind, bytes, max })
-        }
-        _ => Ok(()),
+fn check_media(media: &Media, platform: &Platform) -> Result<(), ContentError> {
+    let name = || platform.name.clone();
+    let invalid = |what, value: &str, fix| {
+        Err(ContentError::Invalid { platform: name(), what, value: value.to_owned(), fix })
+    };
+    if let Some(url) = &media.url {
+        check_url(url, platform)?;
     }
+    if let Some(id) = media.id.as_ref().filter(|id| id.trim().is_empty()) {
+        return invalid("file id", id, "pass the id that the platform assigned to the file");
+    }
+    if !file_type::is_valid(media.mime()) {
+        return invalid("MIME type", media.mime(), "use the form type/subtype, such as audio/ogg");
+    }
+    if media.file.as_ref().is_some_and(|file| file.bytes == 0) {
+        return Err(ContentError::EmptyFile { platform: name(), kind: Kind::of(media.kind) });
+    }
+    Ok(())
 }
 
 fn check_url(url: &str, platform: &Platform) -> Result<(), ContentError> {
-    let scheme = url.split_once("://").map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest));
-    let why = match &scheme {
-        None => "the scheme is missing",
-        Some((scheme, _)) if scheme != "https" && scheme != "http" => {
-            "the scheme is not http or https"
-        }
-        Some((_, rest)) if rest.split(['/', '?', '#']).next().unwrap_or("").is_empty() => {
-            "the host is missing"
-        }
-        _ if url.contains(|c: char| c.is_whitespace() || c.is_control()) => {
-            "it contains whitespace or control characters"
-        }
-        _ => return Ok(()),
-    };
-    Err(ContentError::Url { platform: platform.name.clone(), url: url.to_owned(), why })
+    let invalid =
+        |why| ContentError::Url { platform: platform.name.clone(), url: url.to_owned(), why };
+    url::host(url).map(drop).map_err(invalid)
 }

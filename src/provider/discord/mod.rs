@@ -54,6 +54,7 @@ pub(crate) mod interaction;
 pub(crate) mod limits;
 pub(crate) mod pace;
 pub(crate) mod rest;
+mod rules;
 pub(crate) mod send;
 pub(crate) mod session;
 pub(crate) mod socket;

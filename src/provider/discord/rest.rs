@@ -28,6 +28,10 @@ const NONCE_BYTES: usize = 12;
 /// "Missing Access" and "Missing Permissions": of the channel, not of the message.
 pub(crate) const NO_ACCESS: [u64; 2] = [50_001, 50_013];
 
+/// The errors that a quote can cause: the bot may not read the channel's history, or the quoted
+/// message is a system message, which Discord reports as an invalid form.
+const QUOTE_REJECTED: [u64; 2] = [160_002, 50_035];
+
 /// Why a part was not sent.
 enum Part {
     RestError(RestError),
@@ -140,7 +144,15 @@ impl Discord {
         delivery: &Delivery,
         content: &Content,
     ) -> Result<SentId, SendError> {
-        match self.send_part(delivery, content).await {
+        let sent = match self.send_part(delivery, content).await {
+            Err(Part::RestError(RestError::Said { code, .. }))
+                if content.quote.is_some() && QUOTE_REJECTED.contains(&code) =>
+            {
+                self.send_part(delivery, &Content { quote: None, ..content.clone() }).await
+            }
+            sent => sent,
+        };
+        match sent {
             Err(Part::RestError(RestError::Said { status: 403, code, said }))
                 if NO_ACCESS.contains(&code) =>
             {

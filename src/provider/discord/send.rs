@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::rules::DiscordRules;
 use crate::content::{Bound, Button, Content, Kind, MEDIA, Platform, Unit};
 use crate::provider::form::{Form, Payload};
 use crate::provider::format;
@@ -16,6 +17,7 @@ const BESIDE: usize = 5;
 pub(crate) fn platform() -> Platform {
     Platform::text_only("Discord")
         .echoes_button_ids()
+        .rules(&DiscordRules)
         .text_max(2_000, Unit::Utf16)
         .native(&[Kind::Photo, Kind::Markup, Kind::Quote, Kind::Native])
         .buttons(25, Bound::new(80, Unit::Utf16))

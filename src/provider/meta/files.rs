@@ -6,6 +6,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use super::graph::{PATIENCE, fault};
+use super::rules::upload_type;
 use super::send::attachment;
 use super::{Meta, Surface, Token};
 use crate::content::{Content, File};
@@ -26,9 +27,9 @@ impl Meta {
         };
         let (path, form, id) = match self.surface {
             Surface::WhatsApp => {
-                let form =
-                    Form::new().text("messaging_product", "whatsapp").text("type", media.mime());
-                ("media", form.file("file", media, bytes), "id")
+                let mime = upload_type(media);
+                let form = Form::new().text("messaging_product", "whatsapp").text("type", &mime);
+                ("media", form.file_as("file", media, &mime, bytes), "id")
             }
             Surface::Messenger | Surface::Instagram => {
                 let kind = attachment(media.kind);

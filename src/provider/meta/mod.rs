@@ -30,6 +30,7 @@ pub(crate) mod graph;
 pub(crate) mod identity;
 mod limits;
 pub(crate) mod messenger;
+mod rules;
 pub(crate) mod send;
 mod unexplained;
 pub(crate) mod unpack;

@@ -5,21 +5,15 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::Surface;
+use super::rules::{BUTTON, DESCRIPTION, InstagramRules, MessengerRules, TITLE, WhatsAppRules};
 use crate::content::{
-    Bound, Button, Content, Kind, List, MEDIA, Media, MediaKind, Platform, Section, Unit,
+    Button, Content, Kind, List, MEDIA, Media, MediaKind, Platform, Section, Unit,
 };
 use crate::provider::{Delivery, Gesture, format};
 use crate::types::Message;
 
 /// What the name of a WhatsApp group begins with, where users are named.
 pub(crate) const GROUP: &str = "group:";
-
-/// What WhatsApp shows of a row's description.
-const DESCRIPTION: Bound = Bound::new(72, Unit::Characters);
-/// And of what names a section, or a row.
-const TITLE: Bound = Bound::new(24, Unit::Characters);
-/// And of what stands on a button.
-const BUTTON: Bound = Bound::new(20, Unit::Characters);
 
 /// WhatsApp shows a typing indicator for 25 seconds, and Messenger and Instagram for 20.
 const TYPING_INTERVAL: Duration = Duration::from_secs(15);
@@ -31,6 +25,7 @@ impl Surface {
             Self::WhatsApp => Platform::text_only("WhatsApp")
                 .typing_interval(TYPING_INTERVAL)
                 .echoes_button_ids()
+                .rules(&WhatsAppRules)
                 .text_max(4_096, Unit::Characters)
                 .caption_max(1_024, Unit::Characters)
                 .text_with_buttons_max(1_024, Unit::Characters)
@@ -60,6 +55,7 @@ impl Surface {
             Self::Messenger => Platform::text_only("Messenger")
                 .typing_interval(TYPING_INTERVAL)
                 .echoes_button_ids()
+                .rules(&MessengerRules)
                 .text_max(2_000, Unit::Characters)
                 .native(&[
                     Kind::Photo,
@@ -76,6 +72,7 @@ impl Surface {
             Self::Instagram => Platform::text_only("Instagram")
                 .typing_interval(TYPING_INTERVAL)
                 .echoes_button_ids()
+                .rules(&InstagramRules)
                 .text_max(1_000, Unit::Bytes)
                 .native(&[Kind::Photo, Kind::Video, Kind::Audio, Kind::Voice, Kind::Native])
                 .without_caption(&MEDIA)
@@ -105,6 +102,15 @@ fn merge(body: &mut Value, content: &Content) {
     let Some(Value::Object(fields)) = content.native.as_ref().map(|native| &native.json) else {
         return;
     };
+    // The payload takes the place of the fallback text, which Meta would validate too.
+    if let Some(body) = body.as_object_mut() {
+        if fields.get("type").is_some_and(|kind| Some(kind) != body.get("type")) {
+            body.retain(|name, _| name != "text" && name != "interactive");
+        }
+        if content.text.is_empty() {
+            body.remove("message");
+        }
+    }
     for (name, value) in fields {
         body[name] = value.clone();
     }

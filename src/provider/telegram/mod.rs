@@ -44,6 +44,7 @@ pub(crate) mod load;
 pub(crate) mod poll;
 mod reaction;
 mod rich;
+mod rules;
 pub(crate) mod send;
 mod topic;
 pub(crate) mod update;

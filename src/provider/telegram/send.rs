@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::account::Telegram;
 use super::api::{BotApiError, PATIENCE, send_error};
 use super::reaction;
+use super::rules::TelegramRules;
 use super::topic::Topic;
 use crate::content::{Bound, Button, Content, Kind, Media, MediaKind, Platform, Run, Unit};
 use crate::provider::api_client::Foreign;
@@ -31,6 +32,7 @@ pub(crate) fn platform() -> Platform {
         .echoes_button_ids()
         // The apps split at a paragraph or line break, which can be as early as half the limit.
         .splits_long_input(2_048)
+        .rules(&TelegramRules)
         .text_max(4_096, Unit::Utf16)
         .caption_max(1_024, Unit::Utf16)
         .native(&media)
@@ -63,6 +65,10 @@ impl Telegram {
                 self.send_to(to, topic, content).await
             }
             sent => sent,
+        };
+        let sent = match as_link(content, &sent) {
+            Some(link) => self.send_to(chat, topic, &link).await,
+            None => sent,
         };
         let message = sent.map_err(send_error)?;
         match message.get("message_id").and_then(Value::as_i64) {
@@ -123,6 +129,23 @@ impl Telegram {
     }
 }
 
+/// Returns a document as a link in its caption, if Telegram rejected its URL and its type is unknown.
+///
+/// Telegram downloads only some types of document, and the URL did not reveal the type at the call.
+fn as_link(content: &Content, sent: &Result<Value, BotApiError>) -> Option<Content> {
+    let Err(BotApiError::Said { code: 400, said, .. }) = sent else { return None };
+    let media = content.media.as_ref().filter(|media| media.kind == MediaKind::Document)?;
+    let url = media.url.as_ref().filter(|_| media.known_type().is_none())?;
+    if !said.contains("HTTP URL") && !said.contains("web page content") {
+        return None;
+    }
+    tracing::warn!(error = %said, "Telegram cannot download a document; sending its URL instead");
+    let mut link = Content { media: None, ..content.clone() };
+    let separator = if link.text.is_empty() { "" } else { "\n" };
+    link.text = format!("{}{separator}{url}", link.text);
+    Some(link)
+}
+
 /// A chat's id, and the topic's in it.
 pub(crate) fn place(chat: &str) -> Option<(i64, Option<Topic>)> {
     match chat.split_once('/') {
@@ -158,7 +181,9 @@ fn what(content: &Content) -> (String, Value) {
     }
     if let Some(place) = &content.location {
         let mut body = json!({ "latitude": place.latitude, "longitude": place.longitude });
-        if let (Some(name), Some(address)) = (&place.name, &place.address) {
+        if let Some(name) = &place.name {
+            // A venue needs both a title and an address.
+            let address = place.address.as_ref().unwrap_or(name);
             (body["title"], body["address"]) = (name.clone().into(), address.clone().into());
             return ("sendVenue".to_owned(), body);
         }

@@ -31,6 +31,7 @@ impl Scope {
         if content.is_question && self.services.people.person && !Box::pin(self.may_ask()).await? {
             return Ok(());
         }
+        let platform = platform.in_chat(self.chat());
         let answered_by = send::ask_under(platform, &content, &self.message);
         if platform.takes_as_it_is(&content) && answered_by.is_none() {
             self.remember(Speaker::Bot, &content.text);
