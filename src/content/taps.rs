@@ -17,8 +17,10 @@ use crate::types::Message;
 /// The start of an id that carries a token.
 const PREFIX: &str = "q~";
 const TOKEN_LEN: usize = 12;
+/// The number of bytes that a token adds to an id.
+pub(crate) const TOKEN_BYTES: usize = PREFIX.len() + TOKEN_LEN + 1;
 /// The longest author's id that fits after the token. A longer one is replaced by its digest.
-const INLINE_BYTES_MAX: usize = ID_BYTES_MAX - PREFIX.len() - TOKEN_LEN - 1;
+const INLINE_BYTES_MAX: usize = ID_BYTES_MAX - TOKEN_BYTES;
 /// The field of `Message::extra` that holds the token if the id does not.
 const TOKEN_FIELD: &str = "botmesh.question";
 

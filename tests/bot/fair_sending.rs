@@ -207,8 +207,9 @@ async fn z1_a_user_is_answered_before_ten_thousand_reminders() {
     let (bot, _) = rig.build(Durability::On).await;
     remind(&bot, 10_000).await;
     bot.start().await.unwrap();
-    assert!(rig.asks(&bot, "ann", 1).await < TARGET);
+    rig.time_until(30, |_| true).await;
     assert!(bot.reply_backlog()[0].unsent > 9_900);
+    assert!(rig.asks(&bot, "ann", 1).await < TARGET);
     // The last recipient's reminder is promoted, and stays ahead of the replies.
     assert!(rig.asks(&bot, "9999", 3).await < TARGET);
     assert_eq!(rig.texts("9999"), ["Reminder", "1 of 3", "2 of 3", "3 of 3"]);
@@ -279,16 +280,16 @@ async fn z1_without_durability_replies_go_before_timeout_messages() {
     let rig = Rig::new(Duration::ZERO, |_| Pace::default().all(Rate::per_second(10)));
     let (bot, _) = rig.build(Durability::Off).await;
     bot.start().await.unwrap();
-    for user in 0..100 {
+    for user in 0..200 {
         says(&bot, &user.to_string(), "ask").await;
     }
     // The timeouts pile up while another user's replies take most of the rate.
     let is_timeout = |sent: &Sent| sent.text == "Too late.";
     rig.time_until(1, is_timeout).await;
-    assert!(rig.asks(&bot, "ann", 120).await < 15 * SECOND);
-    assert!(rig.sent(is_timeout).len() < 50);
-    assert!(rig.asks(&bot, "99", 1).await < TARGET);
-    assert_eq!(rig.texts("99"), ["Well?", "Too late.", "1 of 1"]);
+    assert!(rig.asks(&bot, "ann", 200).await < 30 * SECOND);
+    assert!(rig.sent(is_timeout).len() < 100);
+    assert!(rig.asks(&bot, "199", 1).await < TARGET);
+    assert_eq!(rig.texts("199"), ["Well?", "Too late.", "1 of 1"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use botmesh::bot::{BotBuilder, Durability, Event, Flow, FlowId, Idle, Route};
+use botmesh::bot::{
+    BotBuilder, Coordination, Durability, Event, Flow, FlowId, Flows, Handover, Idle, Route,
+};
 use botmesh::store::{Authority, Expect, Op, RowKey, Table};
 use botmesh::testing::ScriptedUser;
 use botmesh::types::Message;
@@ -10,7 +12,7 @@ use botmesh::{Bot, Convo, Next, Result, steps};
 
 use super::chat_data::{export_when, rows_below};
 use super::local_fence::start_before_upgrade;
-use super::support::{Bots, next_event};
+use super::support::{Bots, Replica, next_event};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MOMENT: &str = "One moment.";
@@ -30,7 +32,7 @@ async fn booking(at: At, c: &mut Convo<String>) -> Result<Next<At>> {
                 c.hand_to_person().await?;
                 c.say(MOMENT).await?;
             }
-            let guests = c.ask("How many?").await?;
+            let guests: u32 = c.ask("How many?").parse("A number, please.").await?;
             let outside = c.ask("Outside?").confirm().await?;
             c.say(format!("{guests} for {}, {outside}.", c.state)).await?;
             c.end()
@@ -76,6 +78,15 @@ fn shop(bot: BotBuilder) -> BotBuilder {
         .on(Route::Any, async |ctx| Ok(ctx.reply("Hello.").await?))
 }
 
+/// Stores flows in checkpoints that expire with the flow's timeout. The survey stays in memory only.
+fn forwarding(coordination: Coordination) -> Coordination {
+    coordination.handover(Handover { flows: Flows::Forward, ..Handover::default() })
+}
+
+async fn start(bots: &mut Bots) -> Replica {
+    bots.start_with(shop, forwarding).await
+}
+
 /// Checks that nothing is sent before the reply to a new message.
 async fn is_with_person(user: &ScriptedUser) {
     user.says("anyone?").await.hears("(forwarded)").await;
@@ -99,8 +110,8 @@ async fn y6_y7_timeouts_pause_during_a_handoff_and_restart_with_the_repeated_que
     for durability in [Durability::On, Durability::Off] {
         for from_outside in [false, true] {
             let mut bots = Bots::new();
-            let a = bots.start_with(shop, |set| set.durability(durability)).await;
-            let b = bots.start_with(shop, |set| set.durability(durability)).await;
+            let a = bots.start_with(shop, |set| forwarding(set).durability(durability)).await;
+            let b = bots.start_with(shop, |set| forwarding(set).durability(durability)).await;
             let ann = a.provider.user("ann");
             if from_outside {
                 ann.says("book").await.hears("Your name?").await;
@@ -133,11 +144,11 @@ async fn y6_y7_timeouts_pause_during_a_handoff_and_restart_with_the_repeated_que
 async fn y6_y7_a_step_that_hands_off_asks_only_after_the_hand_back_on_any_replica() {
     for fails_over in [false, true] {
         let mut bots = Bots::new();
-        let a = bots.start(shop).await;
+        let a = start(&mut bots).await;
         let ann = a.provider.user("ann");
         ann.says("book").await.hears("Your name?").await.says("VIP").await.hears(MOMENT).await;
         is_with_person(&ann).await;
-        let b = bots.start(shop).await;
+        let b = start(&mut bots).await;
         let at_b = b.provider.user("ann");
         let _a = if fails_over {
             bots.kill(a).await;
@@ -158,7 +169,7 @@ async fn y6_y7_a_step_that_hands_off_asks_only_after_the_hand_back_on_any_replic
 #[tokio::test]
 async fn y7_the_replica_that_holds_earlier_answers_repeats_the_question() {
     let mut bots = Bots::new();
-    let (a, b, _c) = (bots.start(shop).await, bots.start(shop).await, bots.start(shop).await);
+    let (a, b, _c) = (start(&mut bots).await, start(&mut bots).await, start(&mut bots).await);
     for n in 0..6 {
         let (ann, bob) = (a.provider.user(&format!("ann{n}")), a.provider.user(&format!("bob{n}")));
         ann.says("book").await.hears("Your name?").await.says("Ann").await.hears("How many?").await;
@@ -177,7 +188,7 @@ async fn y7_the_replica_that_holds_earlier_answers_repeats_the_question() {
 #[tokio::test]
 async fn y6_a_flow_that_is_entered_during_a_handoff_starts_after_it() {
     let mut bots = Bots::new();
-    let a = bots.start(shop).await;
+    let a = start(&mut bots).await;
     let (ann, handle, mut events) = (a.provider.user("ann"), a.bot.handle(), a.bot.events());
     ann.says("human").await.hears(MOMENT).await;
     handle.enter(ann.chat(), SURVEY, ()).await.unwrap();
@@ -208,12 +219,12 @@ async fn y6_a_flow_that_is_entered_during_a_handoff_starts_after_it() {
 #[tokio::test]
 async fn y7_if_a_handoff_ends_unannounced_no_remark_is_taken_as_the_answer() {
     let mut bots = Bots::new();
-    let a = bots.start(shop).await;
+    let a = start(&mut bots).await;
     let [ann, bob, cat, dan] = ["ann", "bob", "cat", "dan"].map(|name| a.provider.user(name));
     for user in [&ann, &bob, &cat, &dan] {
         asks_for_human(user).await;
     }
-    let b = bots.start(shop).await;
+    let b = start(&mut bots).await;
     bots.pass(SECOND * 10).await;
     delete_handoff_rows(&a.bot).await;
     ann.says("good morning").await.hears("Your name?").await.says("Ann").await;
@@ -237,9 +248,20 @@ async fn y7_during_an_upgrade_the_question_is_repeated_without_a_journaled_messa
 }
 
 #[tokio::test]
+async fn y7_the_question_itself_is_repeated_and_not_the_response_to_an_invalid_answer() {
+    let mut bots = Bots::new();
+    let a = start(&mut bots).await;
+    let ann = a.provider.user("ann");
+    ann.says("book").await.hears("Your name?").await.says("Ann").await.hears("How many?").await;
+    ann.says("lots").await.hears("A number, please.").await.says("human").await.hears(MOMENT).await;
+    a.bot.handle().hand_back(ann.chat()).await.unwrap();
+    ann.hears("How many?").await;
+}
+
+#[tokio::test]
 async fn y7_another_replica_repeats_the_question_in_the_users_language() {
     let mut bots = Bots::new();
-    let a = bots.start(shop).await;
+    let a = start(&mut bots).await;
     let ann = a.provider.user("ann");
     for (text, reply) in [("delete", "Sicher?"), ("human", MOMENT)] {
         let mut message = Message::text(text, ann.chat().clone(), text);
@@ -247,7 +269,7 @@ async fn y7_another_replica_repeats_the_question_in_the_users_language() {
         a.bot.link().deliver(vec![message]).await.unwrap();
         ann.hears(reply).await;
     }
-    let b = bots.start(shop).await;
+    let b = start(&mut bots).await;
     bots.kill(a).await;
     b.bot.handle().hand_back(ann.chat()).await.unwrap();
     let question = ann.content_of(&ann.hears_any().await);

@@ -70,7 +70,7 @@ async fn v15_numbers_and_nulls_are_accepted() {
 async fn v15_other_content_needs_no_text() {
     let (bot, taken) = start(WebhookProvider::new("hook")).await;
     for (id, content, text, expected) in [
-        (1, r#""choice":{"id":5,"title":null}"#, "5", Received::Choice(Choice::new("5", ""))),
+        (1, r#""choice":{"id":5,"title":null}"#, "5", Received::Choice(Choice::new("5", "5"))),
         (
             2,
             r#""contact":{"name":null,"phone":431}"#,

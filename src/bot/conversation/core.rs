@@ -99,6 +99,8 @@ struct Inner {
     // What was asked last, and how the user saw it.
     question: Option<Arc<Content>>,
     shown: Option<Arc<Shown>>,
+    // The open question as it was first asked, before any invalid answer.
+    opening: Option<Arc<Content>>,
     // Said in other chats in this step, since the message at work came.
     posts: u32,
     // The message at work, and the visit at which it came.
@@ -144,6 +146,7 @@ impl Core {
                 rejections: 0,
                 question: None,
                 shown: None,
+                opening: None,
                 posts: 0,
                 origin: String::new(),
                 came_at: None,
@@ -213,7 +216,8 @@ impl Core {
 
     /// Restarts the timers of the open question, which is about to be repeated. A replay ends here.
     pub(crate) fn restart_wait(&self, now: BootInstant) {
-        let Inner { stand, replay, idle, .. } = &mut *self.inner.lock();
+        let Inner { stand, replay, idle, question, opening, .. } = &mut *self.inner.lock();
+        question.clone_from(opening);
         stand.sends = replay.take().map_or(stand.sends, |replay| replay.sends);
         if let Some(wait) = &mut stand.waits {
             wait.restart(now, idle.as_ref().map(|(after, _)| *after));
@@ -331,7 +335,7 @@ impl Core {
     /// A question begins.
     pub(crate) fn begin_question(&self) -> Question {
         let mut inner = self.inner.lock();
-        inner.exhausted = false;
+        (inner.exhausted, inner.opening) = (false, None);
         let number = inner.stand.questions;
         inner.stand.questions += 1;
         // The first question may continue the one in the checkpoint.
@@ -346,6 +350,7 @@ impl Core {
             Arc::make_mut(&mut question).question = Some(token);
         }
         let said = Content { is_question: true, ..Content::clone(&question) };
+        self.inner.lock().opening.get_or_insert_with(|| question.clone());
         self.inner.lock().question = Some(question);
         self.say(said)
     }
@@ -375,8 +380,9 @@ impl Core {
         let mut shown = scope.platform().map(|to| Shown::new(content, to)).unwrap_or_default();
         let needs_token = shown.can_have_token() && scope.binds_taps();
         let mut inner = self.inner.lock();
+        let is_answered = inner.replay.is_some() && !inner.answers.is_empty();
         shown.token = match &inner.shown {
-            Some(sent) if inner.replay.is_some() && sent.is_known() => return Ok(sent.clone()),
+            Some(sent) if is_answered && sent.is_known() => return Ok(sent.clone()),
             Some(sent) if !sent.is_known() || sent.prompt == shown.prompt => sent.token.clone(),
             // A step that runs again derives the same token, as it does the same reply ids.
             _ => needs_token.then(|| {
@@ -392,9 +398,9 @@ impl Core {
         self.inner.lock().shown.clone()
     }
 
-    /// Declares that the step's first question is the one in the checkpoint.
+    /// Declares which earlier question the step's first question continues, if any.
     pub(crate) fn restore_shown(&self, shown: Option<Shown>) {
-        self.inner.lock().shown = Some(Arc::new(shown.unwrap_or_default()));
+        self.inner.lock().shown = shown.map(Arc::new);
     }
 
     /// A question gave up.

@@ -259,7 +259,7 @@ async fn post(
     {
         return Ok(());
     }
-    let content = handle.prepared(&chat.channel, now.content.clone()).await?;
+    let content = handle.prepared(chat, now.content.clone()).await?;
     let message = record::post(format!("broadcast-{}-{key}", now.posted), chat.clone(), &content);
     let post = Op::Post(record::admit(&message).map_err(PostError::Invalid)?);
     let ops = vec![clear_marker(&now.list, Expect::Absent), post];

@@ -141,10 +141,14 @@ impl TurnRun {
     /// may be the handoff.
     async fn resume_stored_question(&self, mut stored: Checkpoint, ctx: &mut Ctx) -> End {
         let Some(waits) = &mut stored.waits else { return self.ask_again(stored, ctx).await };
-        if waits.question > 0 {
-            (waits.question, waits.tries, stored.shown) = (0, 0, None);
+        let was_later_question = waits.question > 0;
+        if was_later_question {
+            (waits.question, waits.tries) = (0, 0);
         }
         let Ok((live, _)) = self.revive(&stored, ctx) else { return End::Stopped(None) };
+        if was_later_question {
+            live.core.restore_shown(None);
+        }
         match self.converse(live, Vec::new(), true, ctx.is_changed()).await {
             End::Waits(live) if live.core.is_replaying() => self.resume_question(live).await,
             end => end,

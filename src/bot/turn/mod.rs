@@ -141,6 +141,16 @@ impl TurnRun {
                 Err(error) => return self.failed_beside(found, error, held),
             }
         }
+        let mut was_paused = false;
+        if self.runtime.people.person {
+            match Box::pin(self.scope.end_pause()).await {
+                Ok(paused) => was_paused = paused,
+                Err(source) => return self.retry_with(found, held, source),
+            }
+        }
+        if was_paused && let OpenConversation::Memory(live) = &found {
+            live.core.restart_wait(self.runtime.clock.now());
+        }
         let talks = matches!(found, OpenConversation::Memory(_) | OpenConversation::Stored(_));
         match find_route(ctx, |message| {
             talks.then(|| self.runtime.routes.find_anywhere(message))?

@@ -67,7 +67,7 @@ impl TurnRun {
         match self.revive(&checkpoint, ctx) {
             Ok((live, resumed)) => {
                 if is_first_question {
-                    live.core.restore_shown(checkpoint.shown.clone());
+                    live.core.restore_shown(Some(checkpoint.shown.clone().unwrap_or_default()));
                 }
                 self.handover(&checkpoint.flow, resumed.outcome);
                 self.converse(live, Vec::new(), true, ctx.is_changed()).await
@@ -112,7 +112,7 @@ impl TurnRun {
         match live {
             Ok(live) => {
                 if resumed.replay.is_some() {
-                    live.core.restore_shown(checkpoint.shown.clone());
+                    live.core.restore_shown(Some(checkpoint.shown.clone().unwrap_or_default()));
                 }
                 if self.is_its(checkpoint) {
                     live.core.has_come_at(checkpoint.came_at);

@@ -163,7 +163,10 @@ impl Email {
         let failure = failed(error, stage);
         if let SendError::RateLimited { retry_after } = failure {
             let is_closing = error.status().map(u16::from) == Some(421);
-            if matches!(stage, Stage::Hello | Stage::Login) || is_closing || retry_after == DAILY {
+            if matches!(stage, Stage::Hello | Stage::Login | Stage::Sender)
+                || is_closing
+                || retry_after == DAILY
+            {
                 self.pauses.report("", retry_after);
             }
         }

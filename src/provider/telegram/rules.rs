@@ -1,6 +1,7 @@
 //! The Bot API's rules for text, buttons and files.
 
-use crate::content::{Button, Media, MediaKind, Rules, Run, has_qualified_host};
+use crate::content::taps::TOKEN_BYTES;
+use crate::content::{Button, ID_BYTES_MAX, Media, MediaKind, Rules, Run, has_qualified_host};
 
 /// Telegram silently ignores any further entities of a message, including links.
 const ENTITIES_MAX: usize = 100;
@@ -47,7 +48,8 @@ impl Rules for TelegramRules {
 
     fn accepts_buttons(&self, buttons: &[Button]) -> bool {
         let bytes = |button: &Button| {
-            ITEM_BYTES + button.title.len() + button.url.as_ref().unwrap_or(&button.id).len()
+            let id = (button.id.len() + TOKEN_BYTES).min(ID_BYTES_MAX);
+            ITEM_BYTES + button.title.len() + button.url.as_ref().map_or(id, String::len)
         };
         buttons.iter().map(bytes).sum::<usize>() <= MARKUP_BYTES_MAX
             && !buttons.iter().any(|button| self.is_blank(&button.title))

@@ -53,12 +53,15 @@ struct FullPost {
     contact: Option<PostedContact>,
 }
 
+/// A tapped button, with its question's token if the client returns it.
 #[derive(Deserialize)]
 struct PostedChoice {
     #[serde(deserialize_with = "lenient::text")]
     id: String,
     #[serde(default, deserialize_with = "lenient::or_empty")]
     title: String,
+    #[serde(default, deserialize_with = "lenient::optional")]
+    question: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -89,16 +92,6 @@ struct PostedContact {
     phone: String,
 }
 
-/// A tapped button, with its question's token if the client returns it.
-#[derive(Deserialize)]
-struct PostedChoice {
-    id: String,
-    #[serde(default)]
-    title: String,
-    #[serde(default)]
-    question: Option<String>,
-}
-
 impl FullPost {
     fn received(&mut self) -> Received {
         let choice = self.choice.take().map(|one| Received::Choice(Choice::new(one.id, one.title)));
@@ -124,7 +117,8 @@ impl FullPost {
                 Ok(if title.is_empty() { id } else { title }.clone())
             }
             (None, Received::Text) => {
-                let why = "invalid body: missing field `text`; use null for a message without text";
+                let why =
+                    "invalid body at . (root): missing field `text`; use null if there is no text";
                 Err(ErrorBody::new("undecodable", why).at(400))
             }
             _ => Ok(String::new()),

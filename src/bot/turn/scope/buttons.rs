@@ -7,7 +7,10 @@ use crate::store::Feature;
 impl Scope {
     /// Returns the platform of this chat.
     pub(crate) fn platform(&self) -> Option<&Platform> {
-        self.services.platforms.get(&self.chat().channel)
+        self.services
+            .platforms
+            .get(&self.chat().channel)
+            .map(|platform| platform.in_chat(self.chat()))
     }
 
     /// Returns `true` if buttons may carry a token. A replica of an earlier release would take one for an answer.
