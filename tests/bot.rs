@@ -45,6 +45,10 @@ mod bot {
     mod rejected_questions;
     mod rekey;
     mod reminders;
+    mod reported_answers;
+    mod reported_chat_data;
+    mod reported_content;
+    mod reported_rate_limits;
     mod sends;
     mod sticky;
     mod suspend;

@@ -25,7 +25,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const TARGET: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-struct PausedClock(Instant);
+pub(super) struct PausedClock(pub(super) Instant);
 
 impl Clock for PausedClock {
     fn now(&self) -> BootInstant {
