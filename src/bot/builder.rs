@@ -148,7 +148,7 @@ impl BotBuilder {
     /// Sets the time zone of the bot's users to an IANA name, such as `Europe/Berlin`.
     ///
     /// [`Ask::date`](super::Ask::date) needs it to understand weekdays and words such as "tomorrow".
-    /// By default there is none, and the user is asked for a full date instead. Jobs have
+    /// Without a time zone, the bot asks the user for a full date instead. Jobs have
     /// [their own time zone](Job::zone).
     #[doc(alias = "timezone")]
     pub fn time_zone(mut self, zone: impl Into<String>) -> Self {

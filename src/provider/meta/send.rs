@@ -131,10 +131,14 @@ impl Surface {
                 }
                 Gesture::React(emoji) => {
                     let (field, to, whom) = recipient(user);
-                    json!({
-                        "messaging_product": "whatsapp", "recipient_type": whom, field: to,
-                        "type": "reaction", "reaction": { "message_id": id, "emoji": emoji },
-                    })
+                    let mut reaction = json!({
+                        "messaging_product": "whatsapp", field: to, "type": "reaction",
+                        "reaction": { "message_id": id, "emoji": emoji },
+                    });
+                    if user.starts_with(GROUP) {
+                        reaction["recipient_type"] = whom.into();
+                    }
+                    reaction
                 }
             });
         }
