@@ -49,7 +49,9 @@ pub fn fit(content: &Content, platform: &Platform) -> Result<Vec<Content>, Conte
         drop_invalid_quote(&mut content, platform);
         return Ok(vec![content]);
     }
-    Fitting { platform, content: content.clone(), below: Vec::new() }.fit()
+    let links = content.runs.iter().filter_map(|run| run.link.as_ref());
+    let longest_url = links.max_by_key(|url| url.len()).cloned().unwrap_or_default();
+    Fitting { platform, content: content.clone(), below: Vec::new(), longest_url }.fit()
 }
 
 impl Platform {
@@ -90,6 +92,8 @@ struct Fitting<'a> {
     content: Content,
     /// Lines below the text, for what is not shown as what it is.
     below: Vec<Run>,
+    /// The longest URL that the text links to or that was added to the text.
+    longest_url: String,
 }
 
 impl Fitting<'_> {
@@ -119,20 +123,21 @@ impl Fitting<'_> {
         self.attachment()?;
         self.place_and_contact_as_text();
         self.tidy_list();
-        self.links_as_text()?;
+        self.links_as_text();
         self.choices();
-        self.parts()
+        let (platform, url) = (self.platform, std::mem::take(&mut self.longest_url));
+        let parts = self.parts()?;
+        formatting::check_intact(&url, &parts, platform)?;
+        Ok(parts)
     }
 
-    /// Adds a link below the text. Splitting would break a URL, so it must fit into one message.
-    fn link_line(&mut self, title: Option<&str>, url: &str) -> Result<(), ContentError> {
-        if let Some(Bound { max, unit }) = self.platform.text.filter(|bound| !bound.holds(url)) {
-            let (platform, what) = (self.platform.name.clone(), "a URL in the text");
-            return Err(ContentError::TooLong { platform, what, given: unit.len(url), max, unit });
+    /// Adds a link below the text.
+    fn link_line(&mut self, title: Option<&str>, url: &str) {
+        if url.len() > self.longest_url.len() {
+            url.clone_into(&mut self.longest_url);
         }
         let line = title.map_or_else(|| url.to_owned(), |title| format!("{title}: {url}"));
         self.below.push(Run::plain(line));
-        Ok(())
     }
 
     fn place_and_contact_as_text(&mut self) {

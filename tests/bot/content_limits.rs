@@ -117,7 +117,7 @@ async fn w1_whatsapp_numbers_the_choices_that_it_rejects_as_buttons() {
     let wa = Sender::whatsapp(&GraphApi::start().await).await;
     for (buttons, wanted) in [
         ([("a", "Ann Lee"), ("b", "Ann Lee")], "Who?\n1. Ann Lee\n2. Ann Lee"),
-        ([("a", "Ann"), ("b", "Ann ")], "Who?\n1. Ann\n2. Ann "),
+        ([("a", "Ann "), ("b", "Ann")], "Who?\n1. Ann \n2. Ann"),
         ([("a", "*Ann*"), ("b", "Bo")], "Who?\n1. ∗Ann∗\n2. Bo"),
         ([("a ", "Ann"), ("b", "Bo")], "Who?\n1. Ann\n2. Bo"),
         ([("", "Ann"), ("b", "Bo")], "Who?\n1. Ann\n2. Bo"),
@@ -222,26 +222,36 @@ async fn w1_telegram_gets_text_instead_of_buttons_and_links_that_it_rejects() {
     let [sent] = tg.sends(markup!("**See** [the page](http://intranet/page).")).await;
     assert_eq!(sent["text"], "See the page (http://intranet/page).");
     assert_eq!(sent["entities"], json!([{ "type": "bold", "offset": 0, "length": 3 }]));
-    let titles = (0..99).map(|n| Button::new(format!("{n:064}"), format!("Table {n}")));
+    let titles = (1..=99).map(|n| Button::new(format!("{n:064}"), format!("Table {n}")));
     let [sent] = tg.sends(Content::text("Which?").buttons(titles)).await;
-    assert!(sent["text"].as_str().unwrap().ends_with("\n99. Table 98"), "{sent}");
+    assert!(sent["text"].as_str().unwrap().ends_with("\n99. Table 99"), "{sent}");
 }
 
 #[tokio::test]
-async fn w2_telegram_loses_no_link_of_a_text_with_many_links() {
+async fn w2_telegram_loses_no_formatting_of_a_text_with_many_entities() {
     let tg = Sender::telegram(&BotApi::start().await).await;
-    for (count, path) in [(150, "a".to_owned()), (30, "a".repeat(400))] {
-        let link = |n| {
-            let mut run = Run::plain(format!("item {n}"));
-            run.link = Some(url(&path));
-            [run, Run::plain("\n")]
-        };
-        let text = Content::runs((0..count).flat_map(link).collect()).buttons(["More"]);
-        let parts: [Value; 2] = tg.sends(text).await;
-        let links = parts.iter().map(|part| part["entities"].as_array().unwrap().len());
-        assert_eq!(links.sum::<usize>(), count);
-        assert!(parts[1]["reply_markup"].is_object());
-    }
+    let line = |n: usize| {
+        let mut run = Run::plain(n.to_string());
+        run.bold = true;
+        [run, Run::plain("\n")]
+    };
+    let text = Content::runs((0..150).flat_map(line).collect()).buttons(["More"]);
+    let parts: [Value; 2] = tg.sends(text).await;
+    assert_eq!(parts.each_ref().map(|part| part["entities"].as_array().unwrap().len()), [100, 50]);
+    assert!(parts[1]["reply_markup"].is_object());
+}
+
+#[tokio::test]
+async fn w2_a_url_is_never_split() {
+    let wa = Sender::whatsapp(&GraphApi::start().await).await;
+    let link = url(&"s".repeat(1_100));
+    let [sent] = wa.sends(Content::text("Hi").link("A", &link).link("B", url(""))).await;
+    assert!(sent["text"]["body"].as_str().unwrap().contains(&link), "{sent}");
+    // The text above buttons has a lower limit.
+    wa.rejects(Content::text("Hi").link("Pay", &link).buttons(["OK"]), "allows 1024").await;
+    let mut run = Run::plain("Pay");
+    run.link = Some(url(&"s".repeat(5_000)));
+    wa.rejects(Content::runs(vec![run]), "allows 4096").await;
 }
 
 #[tokio::test]

@@ -28,7 +28,7 @@ impl Fitting<'_> {
         let kinds = if is_supported { fallbacks(&media) } else { &[] };
         match (kinds.iter().find(|kind| self.accepts(**kind, &media).is_ok()), &media.url) {
             (Some(&kind), _) => self.content.media = Some(Media { kind, ..media }),
-            (None, Some(url)) => self.link_line(media.name.as_deref(), url)?,
+            (None, Some(url)) => self.link_line(media.name.as_deref(), url),
             (None, None) => return Err(error),
         }
         Ok(())

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use super::Fitting;
 use crate::content::positions::numbering_is_ambiguous;
-use crate::content::{Bound, Button, ContentError, List, Row, Run, Section};
+use crate::content::{Bound, Button, List, Row, Run, Section};
 
 /// What opens a list that was made of buttons: no word, which would be in one language.
 const OPENER: &str = "☰";
@@ -27,29 +27,27 @@ impl Fitting<'_> {
     }
 
     /// Moves the links that cannot be buttons into the text.
-    pub(super) fn links_as_text(&mut self) -> Result<(), ContentError> {
+    pub(super) fn links_as_text(&mut self) {
         let rules = self.platform.rules;
-        self.move_links(|url| !rules.accepts_link_button(url))?;
+        self.move_links(|url| !rules.accepts_link_button(url));
         let all = self.as_buttons();
         let links = all.iter().filter(|button| button.url.is_some()).count();
         let (max, title) = self.platform.buttons;
         let together = links == all.len() || (self.platform.buttons_with_links && all.len() <= max);
         let fits = |button: &Button| title.is_none_or(|title| title.holds(&button.title));
         let accepted = all.iter().all(fits) && rules.accepts_buttons(&all);
-        if links <= self.platform.links && together && accepted {
-            return Ok(());
+        if links > self.platform.links || !together || !accepted {
+            self.move_links(|_| true);
         }
-        self.move_links(|_| true)
     }
 
-    fn move_links(&mut self, moves: impl Fn(&str) -> bool) -> Result<(), ContentError> {
+    fn move_links(&mut self, moves: impl Fn(&str) -> bool) {
         for button in std::mem::take(&mut self.content.buttons) {
             match &button.url {
-                Some(url) if moves(url) => self.link_line(Some(&button.title), url)?,
+                Some(url) if moves(url) => self.link_line(Some(&button.title), url),
                 _ => self.content.buttons.push(button),
             }
         }
-        Ok(())
     }
 
     /// Choices as buttons, as a list, or by number: the first that the platform has for them.

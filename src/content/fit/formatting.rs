@@ -1,6 +1,6 @@
 //! Keeps formatted text within a platform's limits on links and on the amount of formatting.
 
-use crate::content::{Content, Platform, Run};
+use crate::content::{Bound, Content, ContentError, Platform, Run};
 
 /// Replaces each link that the platform rejects with its text, followed by its URL.
 pub(super) fn spell_out_links(content: &mut Content, platform: &Platform) {
@@ -39,4 +39,30 @@ pub(super) fn limit(texts: Vec<Content>, platform: &Platform) -> Vec<Content> {
     }
     limited.retain(|text| platform.text.is_none() || !platform.rules.is_blank(&text.text));
     limited
+}
+
+/// Checks that splitting has left `url` in one piece, because a broken URL cannot be opened.
+pub(super) fn check_intact(
+    url: &str,
+    parts: &[Content],
+    platform: &Platform,
+) -> Result<(), ContentError> {
+    let has_url = |part: &Content| {
+        part.text.contains(url) || part.runs.iter().any(|run| run.link.as_deref() == Some(url))
+    };
+    let has_buttons = parts.iter().any(|part| !part.buttons.is_empty() || part.list.is_some());
+    let bound = platform.pressed.filter(|_| has_buttons).or(platform.text);
+    let Some(Bound { max, unit }) = bound.filter(|_| !parts.iter().any(has_url)) else {
+        return Ok(());
+    };
+    let (mut what, mut given) = ("a URL in the text", unit.len(url));
+    if given <= max {
+        what = "a URL in the text, with its escape characters,";
+        given += url.bytes().filter(u8::is_ascii_punctuation).count();
+    }
+    if given <= max {
+        // The link had only blank text, and was omitted together with it.
+        return Ok(());
+    }
+    Err(ContentError::TooLong { platform: platform.name.clone(), what, given, max, unit })
 }

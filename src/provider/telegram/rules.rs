@@ -5,13 +5,10 @@ use crate::content::{Button, ID_BYTES_MAX, Media, MediaKind, Rules, Run, has_qua
 
 /// Telegram silently ignores any further entities of a message, including links.
 const ENTITIES_MAX: usize = 100;
-/// The size limit of a message's entities, and of its keyboard. Telegram does not document the
-/// exact value, which is about 10 kB.
-const MARKUP_BYTES_MAX: usize = 9_000;
-/// The size of an entity or a button, without its strings.
-const ITEM_BYTES: usize = 32;
-/// A longer URL is shown as text, so that one link cannot use up the size limit.
-const URL_BYTES_MAX: usize = 4_096;
+/// The size limit of a keyboard. Telegram does not document the exact value, which is about 10 kB.
+const KEYBOARD_BYTES_MAX: usize = 9_000;
+/// The size of a button, without its strings.
+const BUTTON_BYTES: usize = 32;
 
 #[derive(Debug)]
 pub(super) struct TelegramRules;
@@ -28,12 +25,11 @@ impl Rules for TelegramRules {
     }
 
     fn runs_max(&self, runs: &[Run]) -> usize {
-        let (mut entities, mut url_bytes) = (0, 0);
+        let mut entities = 0;
         let fits = |run: &&Run| {
             let styles = [run.bold, run.italic, run.code, run.link.is_some()];
             entities += styles.into_iter().filter(|on| *on).count();
-            url_bytes += run.link.as_ref().map_or(0, String::len);
-            entities <= ENTITIES_MAX && entities * ITEM_BYTES + url_bytes <= MARKUP_BYTES_MAX
+            entities <= ENTITIES_MAX
         };
         runs.iter().take_while(fits).count()
     }
@@ -43,15 +39,15 @@ impl Rules for TelegramRules {
     }
 
     fn accepts_link_button(&self, url: &str) -> bool {
-        url.len() <= URL_BYTES_MAX && has_qualified_host(url)
+        has_qualified_host(url)
     }
 
     fn accepts_buttons(&self, buttons: &[Button]) -> bool {
         let bytes = |button: &Button| {
             let id = (button.id.len() + TOKEN_BYTES).min(ID_BYTES_MAX);
-            ITEM_BYTES + button.title.len() + button.url.as_ref().map_or(id, String::len)
+            BUTTON_BYTES + button.title.len() + button.url.as_ref().map_or(id, String::len)
         };
-        buttons.iter().map(bytes).sum::<usize>() <= MARKUP_BYTES_MAX
+        buttons.iter().map(bytes).sum::<usize>() <= KEYBOARD_BYTES_MAX
             && !buttons.iter().any(|button| self.is_blank(&button.title))
     }
 
