@@ -135,7 +135,11 @@ impl Shown {
         }
         let mentions = |title: &str| numbers_in(title).any(|found| found == number);
         if titles.iter().any(|title| mentions(title)) {
-            return self.only(|_, title| mentions(title));
+            // Under "Keep" and "Delete 1 file", the user may mean the first button by 1.
+            let is_lone = titles.iter().filter(|one| numbers_in(one).next().is_some()).count() == 1;
+            let may_be_position = is_lone && (1..=titles.len()).contains(&number);
+            let found = self.only(|_, title| mentions(title));
+            return found.filter(|at| !may_be_position || at + 1 == number);
         }
         // A person can mean a numeric id only if the title starts with it, as "18:00" does with 18.
         let digits = number.to_string();

@@ -205,6 +205,23 @@ pub(crate) async fn find_retained(
     }
 }
 
+/// Returns `true` if `forget` has deleted a reply that is still in this replica's memory.
+///
+/// A reply list that is not full has dropped no reply to make space.
+pub(crate) async fn is_forgotten(
+    services: &Services,
+    reply: &SentReply,
+) -> Result<bool, StoreError> {
+    let Some(provider) = services.providers.get(&reply.chat.channel) else { return Ok(false) };
+    let limit = retained(services, provider.as_ref(), &reply.id) as usize;
+    // A replica of an earlier release empties the list with each reply.
+    if limit == 0 || !services.store.supports(Feature::Version9) {
+        return Ok(false);
+    }
+    let listed = services.store.outbox(&reply.chat.room(), 0, limit).await?;
+    Ok(listed.len() < limit && listed.iter().all(|entry| entry.id != reply.id))
+}
+
 /// Finds a reply that this replica has sent, or is about to receive the platform's response for.
 pub(crate) async fn find_recent(
     services: &Services,

@@ -101,7 +101,7 @@ impl TurnRun {
         let is_retained = retained.is_some();
         let reply = match retained {
             Some(reply) => Some(reply),
-            None => failures::find_recent(services, chat, &sent).await,
+            None => self.find_in_memory(&sent).await?,
         };
         let Some(reply) = reply else {
             if self.pass_on().await? {
@@ -126,6 +126,18 @@ impl TurnRun {
         }
         self.store_undelivered(&reply, error).await?;
         Ok(if forwards { Lookup::Done } else { Lookup::Reply(reply.id) })
+    }
+
+    /// Finds a reply that this replica has sent, unless the chat's data has been deleted since.
+    async fn find_in_memory(&self, sent: &SentId) -> Result<Option<SentReply>, RuntimeError> {
+        let services = &*self.runtime.services;
+        let Some(reply) = failures::find_recent(services, self.scope.chat(), sent).await else {
+            return Ok(None);
+        };
+        match failures::is_forgotten(services, &reply).await {
+            Ok(is_forgotten) => Ok((!is_forgotten).then_some(reply)),
+            Err(source) => Err(RuntimeError::Store { chat: self.chat(), source }),
+        }
     }
 
     async fn store_undelivered(

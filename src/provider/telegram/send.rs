@@ -56,13 +56,14 @@ impl Telegram {
         delivery: &Delivery,
         content: &Content,
     ) -> Result<SentId, SendError> {
-        let Some((chat, topic)) = place(&delivery.chat.chat) else {
+        let Some((mut chat, topic)) = place(&delivery.chat.chat) else {
             let why = format!("{} is not a valid Telegram chat", delivery.chat);
             return Err(SendError::Refused { why });
         };
         let sent = match self.send_to(chat, topic, content).await {
             Err(BotApiError::Said { moved_to: Some(to), .. }) => {
-                self.send_to(to, topic, content).await
+                chat = to;
+                self.send_to(chat, topic, content).await
             }
             sent => sent,
         };

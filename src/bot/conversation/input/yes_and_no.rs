@@ -101,6 +101,24 @@ impl Words {
 
     /// Returns what a text means.
     pub(crate) fn read(&self, text: &str) -> Option<bool> {
+        self.read_as_written(text).or_else(|| self.read_as_written(&self.unstretched(text)?))
+    }
+
+    /// Shortens a word such as "yesss" or "nooo". Only English and the user's language count, because the English
+    /// "noon" would otherwise become the French "non".
+    fn unstretched(&self, text: &str) -> Option<String> {
+        let mut letters: Vec<char> = prepared(text)?.chars().collect();
+        let length = letters.len();
+        letters.dedup();
+        let short: String = letters.iter().collect();
+        let word = simplified(&short);
+        let answers = [self.0, &WORDS[0]].into_iter().flat_map(|(_, [yes, no, _])| [yes, no]);
+        let mut phrases = answers.flat_map(|phrases| phrases.split('|'));
+        let is_known = phrases.any(|phrase| simplified(phrase.trim_start_matches('~')) == word);
+        (is_known && letters.len() < length && word.chars().count() > 1).then_some(short)
+    }
+
+    fn read_as_written(&self, text: &str) -> Option<bool> {
         let prepared = prepared(text).filter(|_| !self.has_false_friend(text))?;
         let mut answers = Vec::new();
         for token in scan(prepared.trim_end_matches('~'), self.0.0, ENTRIES.iter())? {
