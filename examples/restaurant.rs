@@ -145,7 +145,8 @@ fn restaurant(builder: BotBuilder, staff: Option<ChatKey>) -> BotBuilder {
         Route::when(move |message| {
             // In a group, Telegram appends the bot's name: `/list@restaurant_bot`.
             let said = message.text.split(|c: char| c == '@' || c.is_whitespace()).next();
-            // A chat id is only unique within its channel: on another one, a visitor could choose the same id.
+            // A chat id is unique only within its channel. A visitor on another channel could choose the same
+            // id.
             let is_from = |staff: &ChatKey| {
                 staff.channel == message.chat.channel && staff.chat == message.chat.chat
             };

@@ -307,8 +307,8 @@ impl From<ChatKey> for String {
 
 /// Identifies one run of an operating system process.
 ///
-/// The supervisor creates the token, or the process itself if it is unsupervised. Sessions carry
-/// the token, so that all of them can be ended at once when the process is known to have exited.
+/// The supervisor creates the token. An unsupervised process creates its own. Sessions carry the
+/// token, so that all of them can be ended at once when the process is known to have exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ProcessToken(pub u128);

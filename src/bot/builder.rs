@@ -163,8 +163,8 @@ impl BotBuilder {
     /// The next message resumes the conversation from its checkpoint: the step is replayed up to
     /// its question, without sending anything again.
     ///
-    /// A conversation stays in memory if it has a running timeout, or if it is waiting at any
-    /// question but the first of its step.
+    /// A conversation stays in memory if it has a running timeout, or if it is waiting at the
+    /// second or a later question of a step.
     pub fn unload_after(mut self, silence: Duration) -> Self {
         self.unload_after = Some(silence);
         self
@@ -173,8 +173,8 @@ impl BotBuilder {
     /// Adds a hook (middleware) that runs on every message, before the conversation or handler.
     ///
     /// A hook can modify the message, for example with [`Ctx::set_text`], or stop it by returning
-    /// [`Pass::Stop`]. Hooks run during the chat's turn, in the order they were added. If a
-    /// checkpoint stores an answer, it stores the modified message, and hooks do not run on it
+    /// [`Pass::Stop`]. Hooks run during the chat's turn, in the order they were added. A checkpoint
+    /// that stores an answer stores the modified message, and hooks do not run on that message
     /// again.
     ///
     /// ```
@@ -261,8 +261,8 @@ impl BotBuilder {
     /// Sets the message sent to a user whose message becomes a dead letter. By default, nothing is
     /// sent.
     ///
-    /// This happens when the handler fails or crashes the process on every attempt. The failure
-    /// message is posted once, by any available replica.
+    /// A message becomes a dead letter when its handler fails or crashes the process on every
+    /// attempt. The failure message is posted once, by any available replica.
     #[doc(alias = "say_on_failure")]
     pub fn failure_message(mut self, content: impl Into<Content>) -> Self {
         self.say_on_failure = Some(content.into());

@@ -165,7 +165,7 @@ impl Ctx {
     }
 
     /// Shows a typing indicator until the next reply or the end of the turn. Does nothing if the
-    /// platform has none.
+    /// platform has no typing indicators.
     pub async fn typing(&self) -> Result<(), ReplyError> {
         self.scope.start_typing().await
     }

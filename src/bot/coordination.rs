@@ -58,8 +58,9 @@ impl Coordination {
         }
     }
 
-    /// Sets how a replica retains a chat's turn between messages while no other replica needs it.
-    /// Defaults to [`Sticky::default`]. With `None`, each message acquires a new turn.
+    /// Configures sticky turns, which let a replica retain a chat's turn between messages while no
+    /// other replica needs the turn. Defaults to [`Sticky::default`]. With `None`, each message
+    /// acquires a new turn.
     ///
     /// Without durability, a retained turn saves a commit per message. With durability, the turn is
     /// released, but consecutive messages of a chat reuse one fencing token.

@@ -50,8 +50,8 @@ pub enum ReplyError {
     /// The platform does not support the content.
     #[error(transparent)]
     Content(#[from] ContentError),
-    /// The provider failed to send the reply. With durability, the outbox sends the reply
-    /// later, so only a question that is waiting for its answer returns this error.
+    /// The provider failed to send the reply. With durability, the outbox sends the reply later, so
+    /// this error is returned only by a question that is waiting for an answer.
     #[error(transparent)]
     Provider(#[from] SendError),
     /// The reply or its attachment could not be written to the store.
@@ -104,7 +104,7 @@ pub enum ConvoError {
         /// The number of invalid answers.
         attempts: u32,
     },
-    /// A sleep is at least as long as the step timeout, so the step could never finish.
+    /// The requested sleep is at least as long as the step timeout, so the step could never finish.
     #[error(
         "cannot sleep for {asked:?} because the step timeout is {settle:?}; increase \
              step_timeout, or wait with Ask::timeout or a reminder"

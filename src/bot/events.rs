@@ -176,7 +176,7 @@ impl Emitter {
 /// Traces an event. Chats are named by [`hidden`]; the line at `debug` says which that is.
 fn trace(event: &Event) {
     let shown = |key: &str| {
-        tracing::debug!(%key, shown = %hidden(key), "chat key for the hash in the next log line");
+        tracing::debug!(%key, shown = %hidden(key), "the next log line shows this chat key as a hash");
         hidden(key)
     };
     // A reply's id begins with its chat.

@@ -119,8 +119,9 @@ impl BotHandle {
     /// Moves everything that the bot stores about a chat to a new key.
     ///
     /// The data listed for [`Store::rekey`](crate::store::Store::rekey) moves first, in one commit,
-    /// and `taken` applies to it. Reminders, history and all other rows follow. If both keys have
-    /// such a row, the new key's row wins. After an error, repeat the call to move the rest.
+    /// and `taken` decides how conflicts in that data are resolved. Reminders, history and all
+    /// other rows move afterwards. If one of these rows exists under both keys, the row under the
+    /// new key is kept. After an error, repeat the call to move the rest.
     pub async fn rekey(
         &self,
         from: &ChatKey,
@@ -170,8 +171,8 @@ impl BotHandle {
         Ok(())
     }
 
-    /// Schedules a message for the time `at`. If no replica is running then, the message is sent as
-    /// soon as one starts.
+    /// Schedules a message for the time `at`. If no replica is running at that time, the message is
+    /// sent as soon as a replica starts.
     ///
     /// You choose the `key`, which is scoped to the chat. Reusing a key in the same chat replaces
     /// that reminder's time and content.
@@ -188,8 +189,8 @@ impl BotHandle {
         reminders::set(self, Authority::Nobody, (key, chat), reminder).await.map(drop)
     }
 
-    /// Cancels the reminders with this key in **all** chats. Returns `true` if one was still
-    /// pending.
+    /// Cancels the reminders with this key in **all** chats. Returns `true` if any of them was
+    /// still pending.
     pub async fn cancel_reminder(&self, key: &str) -> Result<bool, PostError> {
         reminders::cancel_everywhere(self, key).await
     }
@@ -203,7 +204,8 @@ impl BotHandle {
     ///
     /// The broadcast runs in the background and continues on another replica if this process exits.
     /// `key` is an idempotency key: a second call with the same key does nothing. The broadcast
-    /// skips chats that are blocked or forgotten before their turn, and follows a changed chat key.
+    /// skips chats that are blocked or forgotten before it reaches them. If a chat's key changes,
+    /// the message is posted to the new key.
     ///
     /// ```no_run
     /// # use botmesh::types::ChatKey;

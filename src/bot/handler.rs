@@ -9,7 +9,7 @@ use super::error::Result;
 ///
 /// It is implemented for async functions and closures that take `&mut Ctx` and return a `Send`
 /// future, so you do not need to implement it. See [`Script`](super::conversation::script::Script)
-/// for why it exists.
+/// for why this trait exists.
 pub trait Handler<'a>: Send + Sync + 'static {
     /// The future that the handler returns.
     type Fut: Future<Output = Result> + Send + 'a;

@@ -154,7 +154,7 @@ impl Fallback {
 }
 
 /// The trait bound for the function passed to [`Fallback::function`]. You do not need to implement
-/// it. See [`Script`](super::conversation::script::Script) for why it exists.
+/// it. See [`Script`](super::conversation::script::Script) for why this trait exists.
 pub trait FallbackFn<'a>: Send + Sync + 'static {
     /// The future that the function returns.
     type Fut: Future<Output = Result<bool>> + Send + 'a;

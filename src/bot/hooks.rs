@@ -24,7 +24,7 @@ impl Pass {
 /// [`BotBuilder::before_message`](crate::BotBuilder::before_message).
 ///
 /// It is implemented for async functions and closures that take `&mut Ctx`, so you do not need to
-/// implement it. See [`Script`](super::conversation::script::Script) for why it exists.
+/// implement it. See [`Script`](super::conversation::script::Script) for why this trait exists.
 pub trait Hook<'a>: Send + Sync + 'static {
     /// The future that the hook returns.
     type Fut: Future<Output = Result<Pass>> + Send + 'a;

@@ -242,8 +242,8 @@ impl Bot {
         self.life.started().await;
     }
 
-    /// Waits until the bot has started and, for every provider that allows only one connection, is
-    /// the leader and is connected. On a standby replica, this stays pending.
+    /// Waits until the bot has started and is the connected leader of every provider that allows
+    /// only one connection. On a standby replica, the future stays pending.
     pub async fn ready(&self) {
         self.life.ready().await;
     }

@@ -31,7 +31,7 @@ pub enum OnUnknown {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ProviderSession {
     /// One elected replica connects to each provider that allows only one session. All replicas
-    /// connect to the others. This is the default.
+    /// connect to the remaining providers. This is the default.
     #[default]
     Auto,
     /// One elected replica connects to each provider.

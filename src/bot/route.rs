@@ -19,7 +19,7 @@ use crate::types::Message;
 /// Exact matches of text and commands take priority. The remaining routes are tried in the order
 /// they were added, and [`Route::Any`] is tried last. During a conversation, messages go to the
 /// conversation unless they match a route marked [`anywhere`](Route::anywhere). A tap on a button
-/// that no question showed always goes to the routes.
+/// that is not part of a question always goes to the routes.
 ///
 /// ```
 /// use botmesh::content::Kind;

@@ -15,7 +15,8 @@ use crate::store::Store;
 /// The provider id of the demo webhook, which is served at `/webhooks/demo`.
 pub const WEBHOOK: &str = "demo";
 
-/// The state of the order flow. The quantity is stored as typed, because the summary repeats it.
+/// The state of the order flow. The quantity is stored as the user typed it, because the summary
+/// repeats it.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Order {
     item: String,

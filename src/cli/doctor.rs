@@ -196,7 +196,9 @@ fn disk(dir: &Path) -> Finding {
                 false => finding(
                     "disk",
                     Verdict::Poor,
-                    format!("{said}; every message waits for this, so put --dir on a faster disk"),
+                    format!(
+                        "{said}; every message waits for such a write, so put --dir on a faster disk"
+                    ),
                 ),
             }
         }
@@ -267,7 +269,9 @@ async fn clock(client: &Client, name: &str, address: &str) -> Option<Finding> {
         false => finding(
             "clock",
             Verdict::Poor,
-            format!("{said}; jobs and reminders depend on it, so run chrony or systemd-timesyncd"),
+            format!(
+                "{said}; jobs and reminders need synchronized clocks, so run chrony or systemd-timesyncd"
+            ),
         ),
     })
 }

@@ -74,7 +74,7 @@ pub type Flows = fn(BotBuilder) -> BotBuilder;
 
 /// Like [`run`](fn@run), but also serves the unauthenticated webhook `/webhooks/demo`.
 ///
-/// Prefer [`run`](fn@run). With this function, set `demo_webhook = false` in production.
+/// Prefer [`run`](fn@run). If you use this function, set `demo_webhook = false` in production.
 pub fn main_with(flows: Flows) -> ExitCode {
     start(Program::new(Entry::MainWith), Box::new(flows))
 }
@@ -99,8 +99,8 @@ pub fn main_with(flows: Flows) -> ExitCode {
 /// Use [`App`] to set the program's version, handover and timeouts, or to add HTTP routes.
 ///
 /// A node supplies its own store and coordinator. If `bot` calls [`BotBuilder::store`] or
-/// [`BotBuilder::coordination`], the node logs a warning and does not use them. It does apply the
-/// other coordination options, except that durability stays on.
+/// [`BotBuilder::coordination`], the node logs a warning and does not use them. The node still
+/// applies the other coordination options, except that durability stays on.
 #[doc(alias("main", "serve"))]
 pub fn run(bot: impl FnOnce(BotBuilder) -> BotBuilder) -> ExitCode {
     start(Program::new(Entry::Run), Box::new(bot))

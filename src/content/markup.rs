@@ -20,8 +20,8 @@ use parse::Token;
 ///
 /// The pattern supports `**bold**`, `*italic*`, `` `code` ``, fenced code blocks,
 /// `[a link](https://host)` and list items that start with `- `. These follow CommonMark, so the
-/// asterisks in `2 * 3 * 4` are text. Underscores are always text. A backslash escapes the next
-/// punctuation character, except in code.
+/// asterisks in `2 * 3 * 4` are literal. Underscores are always literal. A backslash escapes the
+/// next punctuation character, except in code.
 ///
 /// Each `{}` is replaced by the next value as literal text, so user input cannot inject formatting
 /// or links. A value inside a link's URL is percent-encoded. A value at the start of the URL, as in

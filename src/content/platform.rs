@@ -354,17 +354,18 @@ impl Platform {
         self.files.iter().find(|known| known.0 == kind).map(|known| known.1)
     }
 
-    /// Declares that the provider can edit and delete sent messages. The bot then skips the
-    /// unchanged parts of a replacement, and edits of a message that is about to be deleted.
+    /// Declares that the provider can edit and delete sent messages. When it replaces a message,
+    /// the bot then skips the parts that have not changed. It also skips edits to a message that is
+    /// about to be deleted.
     #[must_use]
     pub fn edits(mut self) -> Self {
         self.edits = true;
         self
     }
 
-    /// Sets how often the bot renews a typing indicator. Choose an interval that is shorter than
-    /// the time for which the platform shows it. Defaults to 4 seconds, and is limited to the range
-    /// from 1 second to 1 hour.
+    /// Sets how often the bot renews a typing indicator. Choose an interval short enough that the
+    /// indicator does not expire on the platform. Defaults to 4 seconds. The value is clamped to
+    /// between 1 second and 1 hour.
     #[must_use]
     pub fn typing_interval(mut self, interval: Duration) -> Self {
         self.typing_interval = interval.clamp(Duration::from_secs(1), Duration::from_secs(3_600));
@@ -402,15 +403,16 @@ impl Platform {
     /// Declares that the provider treats button ids as opaque, and reports each tap with exactly
     /// the id that it was given.
     ///
-    /// The bot can then always tell a question's button from another button with the same title.
-    /// By default, a tap without a question's token is matched by its id or title.
+    /// The bot can then always distinguish a question's buttons from other buttons with the same
+    /// title. By default, a tap that does not identify its question is matched by the button's id
+    /// or title.
     #[must_use]
     pub fn echoes_button_ids(mut self) -> Self {
         self.echoes_ids = true;
         self
     }
 
-    /// Declares that the user's app sends a long text as several messages. Each message but the
+    /// Declares that the user's app sends a long text as several messages. Each message except the
     /// last has at least `part_min` UTF-16 code units.
     ///
     /// The provider must set `at_ms` in each message's `extra` field to the time it was sent.

@@ -26,7 +26,7 @@ pub enum Received {
     Location(Location),
     /// A contact's name and phone number.
     Contact(Contact),
-    /// A tap on a button or list row. The message's text is the title.
+    /// A tap on a button or list row. The message's text is the title of that button or row.
     Choice(Choice),
     /// Any other content. See the message's `kind` and `extra` fields for details.
     Other,

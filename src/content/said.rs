@@ -334,7 +334,7 @@ impl Content {
     /// Sets the attachment's MIME type, such as `text/csv`. Has no effect without an attachment.
     ///
     /// By default, the type is detected from an uploaded file's contents, or from the extension in
-    /// a URL. The type decides in which form a platform receives the attachment. If `mime` is not a
+    /// a URL. The type determines how the attachment is sent to the platform. If `mime` is not a
     /// valid MIME type, the call that sends the content fails.
     ///
     /// ```
@@ -390,8 +390,9 @@ impl Content {
 
     /// Replaces the message with this tag, and keeps the tag.
     ///
-    /// If no message has the tag or the platform does not support editing, this is sent as a new
-    /// message. An edit that is still waiting in the outbox is skipped if a later one supersedes it.
+    /// If no message has the tag or the platform does not support editing, the content is sent as a
+    /// new message. An edit that is still waiting in the outbox is skipped if a later one supersedes
+    /// it.
     #[doc(alias = "edit")]
     #[must_use]
     pub fn replacing(self, tag: impl Into<String>) -> Self {

@@ -7,9 +7,9 @@ use super::characters::{KEYCAP, is_accent, is_emoji, is_punctuation, with_ascii_
 /// Normalizes text for comparison.
 ///
 /// Removes case, accents, invisible characters, skin tones, extra whitespace, and the punctuation
-/// and emoji around the text. Converts the digits of all scripts to ASCII. Signs that change the
-/// meaning are preserved, as in `/start`, `-5`, `C#` and `50%`. A text that has only emoji or only
-/// punctuation retains them.
+/// and emoji around the text. Converts the digits of all scripts to ASCII. Symbols that change the
+/// meaning are preserved, as in `/start`, `-5`, `C#` and `50%`. If the text consists only of emoji
+/// or only of punctuation, those characters are preserved.
 #[doc(alias = "normalize")]
 pub fn simplified(text: &str) -> String {
     Word::new(text).text
@@ -124,8 +124,8 @@ pub(crate) fn matching_titles(typed: &str, titles: &[&str]) -> Vec<usize> {
     matching(&|at| titles[at] == typed.trim()).or_else(similar).unwrap_or_default()
 }
 
-/// Returns `true` if two texts are equal after [normalization](simplified), unless each has
-/// different emoji. Texts longer than 1,024 bytes must match exactly.
+/// Returns `true` if two texts are equal after [normalization](simplified). If both texts contain
+/// emoji, the emoji must also match. Texts longer than 1,024 bytes must match exactly.
 pub fn is_same_word(one: &str, other: &str) -> bool {
     let agree = |(one, other): (Word, Word)| {
         one.text == other.text && (one == other || one.emoji.is_empty() || other.emoji.is_empty())

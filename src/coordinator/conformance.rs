@@ -327,8 +327,7 @@ async fn done(store: &dyn Store, turn: &Turn) {
     store.commit(Authority::Turn(turn), ops).await.unwrap();
 }
 
-/// Checks that the admitting replica receives each message once, in order per chat, without
-/// duplicates.
+/// Checks that the admitting replica receives each message exactly once, in order within each chat.
 pub async fn b9_admitted_messages_come_out_once_and_in_order(rig: Rig) {
     let Some(store) = rig.journal() else { return };
     let keys: Vec<ChatKey> = (0..3).map(|_| chat("admitted")).collect();

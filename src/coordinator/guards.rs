@@ -90,7 +90,7 @@ macro_rules! guard {
                 self.lease.incarnation()
             }
 
-            /// Returns the session that previously held this lease. Unless it is the current
+            /// Returns the session that previously held this lease. If that is not the current
             /// session, treat any data cached in memory as stale.
             pub fn previous_holder(&self) -> Option<Incarnation> {
                 self.previous

@@ -152,8 +152,8 @@ pub trait Coordinator: Send + Sync + 'static {
     /// Returns how many times a process exited while handling this turn's message, or `None` if
     /// that never happened.
     ///
-    /// Call [`Coordinator::begin`] before you handle such a message. If it has no attempts left,
-    /// drop the turn instead.
+    /// Call [`Coordinator::begin`] before you handle such a message. If the message has no attempts
+    /// left, drop the turn instead.
     fn interruptions(&self, _turn: &Turn) -> Option<Interruptions> {
         None
     }
@@ -195,12 +195,12 @@ pub trait Coordinator: Send + Sync + 'static {
     async fn campaign(&self, name: &str) -> Result<Lead, CoordinationError>;
 
     /// Sets how long this replica retains turns after [`Turn::keep`]. The initial value, `None`,
-    /// disables this and immediately releases any retained turns.
+    /// disables retention and immediately releases any retained turns.
     fn keep_turns(&self, how: Option<Sticky>);
 
     /// Returns whether this session held the chat's most recent turn, according to this node's
-    /// local state, or `None` if that is unknown. Unlike [`Turn::previous_holder`], this needs no
-    /// turn.
+    /// local state, or `None` if that is unknown. Unlike [`Turn::previous_holder`], this method
+    /// does not require a turn.
     fn was_last_holder(&self, _key: &ChatKey) -> Option<bool> {
         None
     }

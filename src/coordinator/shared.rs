@@ -262,7 +262,8 @@ impl CoordinatorState {
             Some(why) => (UnavailableCause::Timeout, why.to_string()),
             None => (
                 UnavailableCause::Timeout,
-                "the holder is still working; increase turn_wait or reduce step_timeout".to_owned(),
+                "the current holder is still working; increase turn_wait or reduce step_timeout"
+                    .to_owned(),
             ),
         };
         CoordinationError::Unavailable {

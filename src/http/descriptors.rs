@@ -2,10 +2,10 @@
 //!
 //! Connections, the log, the state and links to peers all need file descriptors. If public clients
 //! could use all of them, a few hundred chat pages open on the leader would stop the cluster. A
-//! node therefore raises its soft limit to the hard limit at startup, and divides it between its
-//! files and outgoing connections and the two listeners. Chat pages may use three quarters of the
-//! public listener's share, so webhooks are accepted however many pages are open. A few of the
-//! cluster listener's connections are reserved for peers.
+//! node therefore raises its soft limit to the hard limit at startup, and divides that limit into
+//! three shares: one for files and outgoing connections, and one for each listener. Chat pages may
+//! use three quarters of the public listener's share, so webhooks are accepted no matter how many
+//! pages are open. A few of the cluster listener's connections are reserved for peers.
 //!
 //! If you mount the routes on your own listener, you can call [`raise`] yourself. This is not done
 //! automatically, because programs that use `select(2)` cannot handle descriptors above 1,023.

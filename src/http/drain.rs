@@ -4,8 +4,8 @@
 //! `POST /cluster/drain` `{node_id?, notice_ms?, undo?}` → `{node_id, name, drained, may_stop,
 //! waits_for}`
 //!
-//! Repeating the request reports progress, so poll until `may_stop` is `true`. Any node forwards
-//! the request to the node that it names.
+//! Repeating the request reports progress, so poll until `may_stop` is `true`. You can send the
+//! request to any node, which forwards it to the target node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};

@@ -71,7 +71,7 @@ fn page_access(bot: &Bot) -> ChatAccess {
 }
 
 /// Builds the public listener's router: the bot's webhooks and the chat page. The page can fail
-/// over to the nodes listed in `page`, and their pages can use this node.
+/// over to the nodes listed in `page`, and pages served by those nodes can fail over to this node.
 pub fn router(bot: &Bot, page: chat_page::Options) -> Router {
     let hooks = webhooks(Webhooks {
         hooks: bot.webhooks().into_iter().collect(),

@@ -3,7 +3,7 @@
 use super::{Receipt, ReceiptState, SendError, SentId};
 use crate::types::ChatKey;
 
-/// A report that a reply was not delivered, although its send succeeded. Pass it to
+/// A report that a reply was not delivered, although the platform had accepted it. Pass it to
 /// [`Link::report_failure`](super::Link::report_failure).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -11,7 +11,7 @@ use crate::types::ChatKey;
 pub struct DeliveryFailure {
     /// The chat that the reply was sent to.
     pub chat: ChatKey,
-    /// The id that the send returned.
+    /// The id that the platform returned when the reply was sent.
     pub sent: SentId,
     /// The reply's [tracking id](super::Provider::tracking_id), if the report contains it.
     pub tracking_id: Option<String>,
@@ -20,7 +20,7 @@ pub struct DeliveryFailure {
 }
 
 impl DeliveryFailure {
-    /// Creates a report about the reply whose send returned `sent`.
+    /// Creates a report for the reply with the platform id `sent`.
     pub fn new(chat: ChatKey, sent: SentId, error: SendError) -> Self {
         Self { chat, sent, tracking_id: None, error }
     }

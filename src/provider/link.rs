@@ -54,8 +54,8 @@ pub trait Inbox: Send + Sync + 'static {
     /// Returns the cursor last stored by [`Inbox::deliver_past`] on any replica.
     async fn cursor(&self, provider: &str) -> Result<Option<Vec<u8>>, DeliverError>;
 
-    /// Writes named provider rows in one commit. Each row expires `remembered` after its last
-    /// write.
+    /// Writes named provider rows in one commit. `remembered` is each row's time to live, counted
+    /// from its last write.
     async fn keep(
         &self,
         provider: &str,
@@ -160,8 +160,8 @@ impl Link {
         self.inbox.cursor(provider).await
     }
 
-    /// Writes named provider rows in one commit. Each row expires `remembered` after its last
-    /// write.
+    /// Writes named provider rows in one commit. `remembered` is each row's time to live, counted
+    /// from its last write.
     ///
     /// Use these rows for per-chat data that the provider needs on every replica.
     pub async fn keep(
@@ -231,8 +231,8 @@ impl Link {
         self.inbox.rekey(from, to, taken).await
     }
 
-    /// Reports that a reply failed after its send succeeded. The bot emits an error event and stores
-    /// the reply as undelivered. Duplicate reports are ignored.
+    /// Reports that a reply could not be delivered after the platform had accepted it. The bot emits
+    /// an error event and stores the reply as undelivered. Duplicate reports are ignored.
     ///
     /// A [`Batch`](super::Batch) calls this method for each of its failed receipts.
     ///
@@ -250,8 +250,8 @@ impl Link {
 
     /// Reports whether this replica is connected to the platform.
     ///
-    /// An exclusive provider must call this method. It determines whether the bot is ready and
-    /// whether this replica keeps the provider's leader lease.
+    /// An exclusive provider must call this method. The reported state determines whether the bot
+    /// is ready and whether this replica keeps the provider's leader lease.
     pub fn connected(&self, provider: &str, connected: bool) {
         self.inbox.connected(provider, connected);
     }

@@ -147,7 +147,7 @@ pub struct Delivery {
     pub chat: ChatKey,
     /// The id of the message that caused this reply.
     pub in_reply_to: String,
-    /// The reply's text. For rich content, a plain-text rendering of all of it.
+    /// The reply's text. For rich content, this is a plain-text rendering of the whole reply.
     pub text: String,
     /// The fencing token under which the reply was written.
     pub fence: Fence,
@@ -354,8 +354,8 @@ pub trait Provider: Send + Sync + 'static {
     /// Returns the provider's id, which is the `channel` in its chat keys. It must not change.
     fn id(&self) -> &str;
 
-    /// Returns how the bot must run this provider and deliver its replies. The value must not
-    /// change.
+    /// Returns the capabilities that determine how the bot runs this provider and delivers its
+    /// replies. The value must not change.
     fn capabilities(&self) -> Capabilities;
 
     /// Validates the provider's settings, for example that its secrets are not empty. An error
@@ -416,8 +416,8 @@ pub trait Provider: Send + Sync + 'static {
     /// Edits a sent message, or deletes it if `content` is `None`. Must be idempotent.
     ///
     /// Returns the message's id after the edit. Returns `None` if the edit is not supported and
-    /// nothing was changed; the bot then sends the content as a new message, and deletes the old
-    /// one after that. The default implementation always returns `None`.
+    /// nothing was changed; the bot then sends the content as a new message and deletes the old
+    /// message afterwards. The default implementation always returns `None`.
     async fn edit(
         &self,
         _delivery: &Delivery,
@@ -427,10 +427,10 @@ pub trait Provider: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Returns the id of a placeholder that the platform shows until the bot responds to the
-    /// message that caused `delivery`, such as Discord's "thinking" state. Defaults to `None`.
+    /// Returns the id of the placeholder for the message that caused `delivery`. A platform shows a
+    /// placeholder, such as Discord's "thinking" state, until the bot responds. Defaults to `None`.
     ///
-    /// While there is a placeholder, the bot sends a replacement as a new message, which is
+    /// While a placeholder exists, the bot sends replacement content as a new message, which is
     /// expected to fill the placeholder. For a deletion, the bot also deletes the placeholder with
     /// [`Provider::edit`].
     async fn placeholder(&self, _delivery: &Delivery) -> Result<Option<SentId>, SendError> {
@@ -442,7 +442,7 @@ pub trait Provider: Send + Sync + 'static {
     /// must depend only on `reply_id`, which is [`Delivery::id`]. Defaults to `None`.
     ///
     /// If this method returns an id, the cluster retains each chat's last 32 replies, so any replica
-    /// can find the failed one. Otherwise, only the replica that sent a reply can find it.
+    /// can find the failed reply. Otherwise, only the replica that sent a reply can find it.
     fn tracking_id(&self, _reply_id: &str) -> Option<String> {
         None
     }
@@ -482,14 +482,16 @@ pub trait Provider: Send + Sync + 'static {
         Duration::from_secs(120)
     }
 
-    /// Declares the rows that the provider writes, so that those of a chat are moved, exported and
-    /// deleted with it. Defaults to none. If the list is not empty, writing an undeclared row fails.
+    /// Declares the rows that the provider writes, so that a chat's rows are moved, exported and
+    /// deleted with the chat. Defaults to an empty list. If the list is not empty, writing an
+    /// undeclared row fails.
     fn stored_rows(&self) -> &'static [StoredRows] {
         &[]
     }
 
     /// Returns whether a [`SentId`] stays valid after its chat's key changes. Defaults to `true`.
-    /// If it does not, messages sent under the old key can no longer be edited or deleted.
+    /// If this method returns `false`, messages sent under the old key can no longer be edited or
+    /// deleted.
     fn keeps_message_ids_on_rekey(&self) -> bool {
         true
     }

@@ -117,9 +117,9 @@ impl Pace {
         self
     }
 
-    /// Names the recipient that this chat belongs to, such as the group of a topic. Chats with the
-    /// same recipient share the limit set with [`Pace::chat`], and wait together after a rate limit
-    /// error. By default, each chat is a separate recipient.
+    /// Sets the recipient that this chat belongs to, such as the group that contains a topic. Chats
+    /// with the same recipient share the limit set with [`Pace::chat`], and are all paused after a
+    /// rate limit error. By default, each chat is a separate recipient.
     #[must_use]
     pub fn recipient(mut self, recipient: impl Into<String>) -> Self {
         self.recipient = Some(recipient.into());

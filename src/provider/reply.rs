@@ -49,8 +49,8 @@ impl Body {
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    /// Decodes a stored body. An entry in an unknown format becomes the text unchanged, so that it
-    /// is not lost.
+    /// Decodes a stored body. If the entry has an unknown format, its raw contents are used as the
+    /// text, so that the reply is not lost.
     pub fn decode(bytes: &[u8]) -> Self {
         serde_json::from_slice(bytes).unwrap_or_else(|_| Self {
             text: String::from_utf8_lossy(bytes).into_owned(),

@@ -144,12 +144,13 @@ impl ScriptedProvider {
         self.inner.up.send_replace(up);
     }
 
-    /// Returns a user in a private chat who sends messages to this replica.
+    /// Returns a simulated user in a private chat. The user's messages go to this replica.
     pub fn user(&self, name: &str) -> ScriptedUser {
         ScriptedUser { provider: self.clone(), chat: ChatKey::new(&*self.id, name) }
     }
 
-    /// Returns a participant of a group chat who sends messages to this replica.
+    /// Returns a simulated participant in a group chat. The participant's messages go to this
+    /// replica.
     pub fn participant(&self, chat: &str, name: &str) -> ScriptedUser {
         let chat = ChatKey::new(&*self.id, chat).participant(name);
         ScriptedUser { provider: self.clone(), chat }

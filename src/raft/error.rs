@@ -13,7 +13,8 @@ pub enum NodeError {
     /// The data directory cannot be used.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The data directory does not belong to a cluster member, and no way to become one was given.
+    /// The data directory does not belong to a cluster member, and the options specify neither
+    /// bootstrapping nor joining a cluster.
     #[error(
         "{dir} does not belong to a cluster member; create a cluster with --bootstrap, join one \
          with --join HOST:PORT, or start replicas together with --bootstrap-expect N --peers A,B,C"

@@ -28,7 +28,7 @@
 //!
 //! - Sessions belong to the cluster, not to the connected node. If that node fails, the client
 //!   connects to another one and the bot keeps its turns.
-//! - The client measures its lease locally, from before each renewal was sent.
+//! - The client measures its lease locally, starting just before it sends each renewal.
 //! - A command that was sent but received no response has an unknown outcome, unless it is safe to
 //!   resend.
 //! - A crashed remote bot is detected only when its lease expires, because no node's supervisor
@@ -356,7 +356,7 @@ impl ConnectionState {
     /// Why there is no connection, in words.
     fn trouble(&self) -> String {
         match self {
-            Self::Refused(errors) => format!("no node accepts the connection: {}", listed(errors)),
+            Self::Refused(errors) => format!("no node accepted the connection: {}", listed(errors)),
             Self::Connecting | Self::Connected(_) => "not connected to any node yet".to_owned(),
         }
     }

@@ -55,8 +55,8 @@ pub enum Consistency<'a> {
     /// Reads this node's local state, which may be stale. An embedded node needs no network
     /// request.
     Local,
-    /// Reads this node's copy of a row that belongs to the turn's chat. Sees every write made
-    /// before the turn was granted or acknowledged during the turn.
+    /// Reads this node's copy of a row that belongs to the turn's chat. Sees every write that was
+    /// made before the turn was granted, and every write that was acknowledged during the turn.
     Under(&'a Turn),
 }
 
@@ -89,7 +89,8 @@ pub enum Op {
         value: Vec<u8>,
         /// The condition that the current row must meet.
         expect: Expect,
-        /// The row's time to live, in milliseconds of cluster time. `None` never expires.
+        /// The row's time to live, in milliseconds of cluster time. With `None`, the row never
+        /// expires.
         ttl_ms: Option<u64>,
     },
     /// Deletes a row.
@@ -273,10 +274,11 @@ pub enum Feature {
     /// Scheduled tasks, which durable jobs need.
     Tasks,
     /// Journaled messages that start a flow. Every replica must support them, because version 0.1.0
-    /// would treat one as a user's message.
+    /// would treat such a message as a user's message.
     Entering,
-    /// Stored data that was introduced with protocol version 9. A cluster supports it once every
-    /// node runs that version or a later one. Until then, a bot writes only what older replicas read.
+    /// The data formats introduced in protocol version 9. A cluster supports them once every node
+    /// runs that version or a later one. Until then, a bot writes only data that older replicas can
+    /// read.
     Version9,
 }
 
@@ -308,7 +310,7 @@ const OUTBOX_PAGE_BYTES: usize = 64 << 10;
 /// The storage backend of a bot. See the [module documentation](self) for how to use it.
 ///
 /// A store that wraps another must forward every method, including those with a default
-/// implementation. Otherwise it silently loses their features.
+/// implementation. Otherwise, the wrapper silently loses the features that those methods provide.
 #[doc(alias("database", "storage", "persistence"))]
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
@@ -520,7 +522,7 @@ pub trait Store: Send + Sync + 'static {
     }
 
     /// Deletes expired files and fetches the files that this node is missing. A running bot calls
-    /// this periodically, and a node also does it by itself.
+    /// this method periodically, and each node also performs this maintenance automatically.
     async fn tend_files(&self) -> Result<(), StoreError> {
         Err(StoreError::Unsupported { what: FILES })
     }

@@ -121,12 +121,13 @@ impl Link {
         }))
     }
 
-    /// Returns the token that identifies this process. Its sessions must be opened with it.
+    /// Returns the token that identifies this process. The process must open its sessions with this
+    /// token.
     pub fn token(&self) -> ProcessToken {
         self.token
     }
 
-    /// Sends the supervisor the nodes to notify when this process exits.
+    /// Tells the supervisor which nodes to notify when this process exits.
     pub fn introduce(&self, contacts: Contacts) {
         self.contacts.send_if_modified(|known| {
             let news = known.as_ref() != Some(&contacts);

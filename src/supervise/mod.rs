@@ -13,8 +13,8 @@
 //! ```
 //!
 //! Call [`run`] in the parent and [`attach`](fn@attach) in the child. A child asks the kernel to
-//! kill it when its parent dies, and Linux applies this to the *thread* that spawned it. Poll
-//! [`run`] on the main thread, which lives as long as the process.
+//! kill it when its parent dies, and Linux treats the *thread* that spawned the child as its
+//! parent. Poll [`run`] on the main thread, which lives as long as the process.
 //!
 //! The supervisor guarantees that:
 //!
@@ -83,7 +83,7 @@ pub struct Options {
     /// Whether to report exits to the cluster.
     pub report: bool,
     /// Kills a child that has been suspended, or has stopped sending heartbeats, for this long.
-    /// `None` never kills a hung child.
+    /// With `None`, a hung child is never killed.
     pub hang_kill: Option<Duration>,
 }
 

@@ -5,8 +5,8 @@ use super::BotBuilder;
 impl BotBuilder {
     /// Sets the message that a user receives after tapping a button of a question that is no longer open.
     ///
-    /// Defaults to "This button is no longer active." in the user's language. An empty text turns
-    /// the message off.
+    /// Defaults to "This button is no longer active." in the user's language. Pass an empty string
+    /// to disable the message.
     #[doc(alias("stale", "expired"))]
     pub fn inactive_button_message(mut self, text: impl Into<String>) -> Self {
         self.answers.inactive_button_message = Some(text.into());

@@ -29,7 +29,7 @@ type Reader<T> = Box<dyn Fn(Arc<Message>) -> Reading<T> + Send + Sync>;
 /// The trait bound for validators passed to [`Ask::verify`].
 ///
 /// It is implemented for async functions and closures that take `&T`, so you do not need to
-/// implement it. See [`Script`](super::script::Script) for why it exists.
+/// implement it. See [`Script`](super::script::Script) for why this trait exists.
 pub trait Verify<'a, T: 'a, E>: Send + Sync + 'static {
     /// The future that the validator returns.
     type Fut: Future<Output = Result<(), E>> + Send + 'a;
@@ -134,9 +134,9 @@ impl<'c, S> Ask<'c, S, String> {
     /// Parses the answer as a `T`. If parsing fails, sends `otherwise` and waits for another
     /// answer.
     ///
-    /// If `T` rejects the text as typed, it is parsed again with the digits of other scripts
-    /// converted to ASCII. An `f32` or `f64` must be finite. For numbers, prefer [`Ask::number`],
-    /// which also understands the separators of the user's language.
+    /// If the text does not parse as typed, non-ASCII digits are converted to ASCII and parsing is
+    /// retried. An `f32` or `f64` must be finite. For numbers, prefer [`Ask::number`], which also
+    /// understands the decimal and thousands separators of the user's language.
     pub fn parse<T>(self, otherwise: impl Into<String>) -> Ask<'c, S, T>
     where
         T: FromStr + Send + 'static,
@@ -148,8 +148,8 @@ impl<'c, S> Ask<'c, S, String> {
     /// Offers a fixed set of choices and returns the value of the selected one.
     ///
     /// The user can tap a button or type a choice's title. If the choices are shown as a numbered
-    /// list, the user can also type a position. Case, accents, and surrounding punctuation and
-    /// emoji are ignored. Any other answer, or an ambiguous one, repeats the question.
+    /// list, the user can also type a choice's number. Case, accents, and surrounding punctuation
+    /// and emoji are ignored. Any other answer, or an ambiguous one, repeats the question.
     #[doc(alias("select", "menu"))]
     pub fn choice<T, W, const N: usize>(self, choices: [(W, T); N]) -> Ask<'c, S, T>
     where
@@ -266,8 +266,8 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
         self.convo
     }
 
-    /// Sends `text` if one of the methods before this one rejects the answer, in place of that
-    /// method's own text. An empty text repeats the question.
+    /// Sets the message to send if an earlier method in the chain rejects the answer. It replaces
+    /// that method's error message. If `text` is empty, the question is repeated instead.
     ///
     /// ```no_run
     /// # use botmesh::bot::{Convo, ConvoError};
@@ -285,7 +285,7 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
     }
 
     /// Validates the answer. If `check` returns an error, sends the error text and waits for
-    /// another answer. An empty error text repeats the question.
+    /// another answer. If the error text is empty, the question is repeated instead.
     #[doc(alias = "validate")]
     pub fn check<F, E>(self, check: F) -> Self
     where

@@ -123,7 +123,7 @@ impl<S> Convo<S> {
     }
 
     /// Shows a typing indicator until the next reply or the end of the turn. Does nothing if the
-    /// platform has none.
+    /// platform has no typing indicators.
     pub async fn typing(&self) -> Result<(), ConvoError> {
         Ok(self.core.scope()?.typing().await?)
     }
@@ -139,8 +139,8 @@ impl<S> Convo<S> {
 
     /// Schedules a message to this chat for the time `at`.
     ///
-    /// You choose the `key`, which is scoped to this chat. Reusing it replaces that reminder's time
-    /// and content.
+    /// You choose the `key`, which is scoped to this chat. Reusing a key replaces that reminder's
+    /// time and content.
     pub async fn remind(&self, key: &str, at: SystemTime, content: impl Into<Content>) -> Result {
         let (scope, content) = (self.core.scope()?, content.into());
         match self.core.is_replaying() {
@@ -169,8 +169,8 @@ impl<S> Convo<S> {
     }
 
     /// Hands the chat off to a human, starting with the next message, and pauses this conversation.
-    /// Its next question is sent when the chat is handed back.
-    /// See [`BotHandle::hand_to_person`](crate::bot::handle::BotHandle::hand_to_person).
+    /// The conversation's next question is sent when the chat is handed back. See
+    /// [`BotHandle::hand_to_person`](crate::bot::handle::BotHandle::hand_to_person).
     #[doc(alias = "handoff")]
     pub async fn hand_to_person(&self) -> Result {
         let scope = self.core.scope()?;
@@ -213,7 +213,7 @@ impl<S> Convo<S> {
     ///
     /// The user sees a "Yes" button and one button per entry in `parts`. "Yes" continues with the
     /// next step. Any other button jumps to the step that it names, and that step's
-    /// [`next`](Convo::next) returns here.
+    /// [`next`](Convo::next) returns to the review.
     ///
     /// ```no_run
     /// # use botmesh::bot::{Convo, Next, Result};

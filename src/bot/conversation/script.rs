@@ -7,7 +7,8 @@ use crate::bot::error::Result;
 /// The trait bound for the function passed to [`Flow::new`](crate::Flow::new).
 ///
 /// It is implemented for async functions and closures that take a step and a [`Convo`], so you do
-/// not need to implement it. The closure is cloned for each run, so it can own its captures.
+/// not need to implement it. The closure is cloned for each run, so it can own the values that it
+/// captures.
 ///
 /// This trait requires the returned future to be `Send`, which stable Rust cannot express for an
 /// async closure. The accompanying `AsyncFnOnce` bound drives type inference.
@@ -31,8 +32,8 @@ where
     }
 }
 
-/// The trait bound for a conversation written as a single function. See [`Script`] for why it
-/// exists.
+/// The trait bound for a conversation written as a single function. See [`Script`] for why this
+/// trait exists.
 pub trait Dialogue<'a, S: 'a>: Send + Sync + 'static {
     /// The future that the function returns.
     type Fut: Future<Output = Result> + Send + 'a;

@@ -29,8 +29,8 @@ const REDACT_BYTES_MIN: usize = 6;
 pub struct ReplyBacklog {
     /// The provider's id.
     pub provider: String,
-    /// The number of replies that have not been sent yet. At most 64 are counted per chat, as of
-    /// that chat's last send attempt.
+    /// The number of replies that have not been sent yet. At most 64 are counted per chat, and the
+    /// count reflects that chat's last send attempt.
     pub unsent: u64,
     /// The number of replies that have failed and are being retried. Each one blocks the later
     /// replies in its chat.

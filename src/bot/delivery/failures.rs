@@ -110,7 +110,7 @@ pub(crate) async fn report(
         Ok(()) => recent.mark_reported(&channel, &sent),
         // A redelivery would be just as invalid.
         Err(error @ DeliverError::Invalid { .. }) => {
-            tracing::warn!(provider = %channel, %error, "ignoring an invalid report of a failed reply");
+            tracing::warn!(provider = %channel, %error, "ignoring an invalid delivery failure report");
         }
         Err(error) => return Err(error),
     }
@@ -126,7 +126,7 @@ pub(crate) fn report_receipt(services: &Arc<Services>, receipt: &Receipt) {
     let shared = services.clone();
     services.tasks.spawn(async move {
         if let Err(error) = report(&shared, failure).await {
-            tracing::error!(%error, "failed to store a report of a failed reply; use Link::report_failure to retry");
+            tracing::error!(%error, "failed to store a delivery failure report; use Link::report_failure to retry");
         }
     });
 }
@@ -167,7 +167,9 @@ async fn queue(services: &Services, message: Message) -> Result<(), DeliverError
     let taking = match services.intake.begin(message) {
         Begun::New(taking) => taking,
         Begun::Known { .. } => return Ok(()),
-        Begun::Taking => return Err(unavailable("the same report is being stored".to_owned())),
+        Begun::Taking => {
+            return Err(unavailable("a duplicate of this report is still being stored".to_owned()));
+        }
     };
     let ticket = services.coordinator.take_ticket(taking.chat()).await;
     let ticket = ticket.map_err(|error| unavailable(error.to_string()))?;

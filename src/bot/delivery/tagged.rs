@@ -69,7 +69,7 @@ impl Tagged<'_> {
     async fn save(&mut self) {
         if let Err(error) = self.row.write().await {
             // The message has arrived, so an error would cause a duplicate.
-            tracing::warn!(%error, "failed to store a tagged message's id; it cannot be edited or deleted");
+            tracing::warn!(%error, "failed to store a tagged message's id, so the message cannot be edited or deleted");
         }
     }
 

@@ -149,8 +149,8 @@ pub enum RuntimeError {
         /// The send error.
         source: ReplyError,
     },
-    /// The platform reported a failure of a message that the bot cannot find. The message was sent
-    /// by another program, or is too old to be stored as undelivered.
+    /// The platform reported a delivery failure for a message that the bot cannot find. The message
+    /// was sent by another program, or is too old to be stored as undelivered.
     #[error(
         "the platform failed to deliver message {sent} to {chat}: {source}; the message is not \
          among the bot's recent replies, so it cannot be resent"

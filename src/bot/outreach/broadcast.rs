@@ -50,7 +50,8 @@ pub struct Broadcast {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
-    /// The number of chats posted to or skipped so far. The count can lag behind by up to 50 chats.
+    /// The number of chats processed so far, including skipped chats. The count can lag behind by
+    /// up to 50 chats.
     pub posted: u64,
     /// The total number of chats in the broadcast.
     pub total: u64,

@@ -99,8 +99,8 @@ impl BotHandle {
     /// been handled.
     ///
     /// Any conversation ends without a message, and running broadcasts skip the chat. A blocked
-    /// user stays blocked, but an [`allow`](Self::allow) is deleted. Copies remain in
-    /// the Raft log until later snapshots replace it, and sent files remain for up to 30 days.
+    /// user stays blocked, but access granted with [`allow`](Self::allow) is revoked. Copies remain
+    /// in the Raft log until later snapshots replace it, and sent files remain for up to 30 days.
     #[doc(alias("gdpr", "erase"))]
     pub async fn forget(&self, chat: &ChatKey) -> Result<(), PeopleError> {
         let store = &self.services.store;

@@ -15,8 +15,8 @@ impl BotHandle {
     ///
     /// Until you call [`hand_back`](Self::hand_back), incoming messages go to the
     /// [`Route::WithPerson`](crate::bot::route::Route::WithPerson) handler. The bot asks no
-    /// questions, and the timeouts of a conversation are paused. Messages
-    /// [posted](BotHandle::post) to the chat are still delivered.
+    /// questions, and conversation timeouts are paused. Messages [posted](BotHandle::post) to the
+    /// chat are still delivered.
     #[doc(alias("handoff", "escalate"))]
     pub async fn hand_to_person(&self, chat: &ChatKey) -> Result<(), PeopleError> {
         if !self.services.people.person {
@@ -78,7 +78,7 @@ impl BotHandle {
             Ok(ticket) => begin_turn(ticket, message),
             Err(error) => tracing::warn!(
                 chat = %hidden(&message.chat.to_string()), %error,
-                "failed to queue a turn after a handoff change; the chat's next message applies it"
+                "failed to queue a turn after a handoff change; the change is applied with the chat's next message"
             ),
         }
     }

@@ -99,9 +99,9 @@ impl Job {
 
     /// Sets the time zone of a cron schedule to an IANA name, such as `Europe/Berlin`.
     ///
-    /// If daylight saving time skips a fixed time, the job runs right after the gap. If it repeats
-    /// a fixed time, the job runs only the first time. Schedules with `*` or a step in the seconds,
-    /// minutes or hours follow the wall clock.
+    /// If daylight saving time skips a fixed time, the job runs right after the gap. If a fixed
+    /// time occurs twice, the job runs only at the first occurrence. Schedules with `*` or a step
+    /// in the seconds, minutes or hours follow the wall clock.
     #[doc(alias = "timezone")]
     #[must_use]
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
@@ -110,7 +110,7 @@ impl Job {
     }
 
     /// Sets the policy for missed occurrences of a durable job. Defaults to [`Missed::Skip`]. Jobs
-    /// without an id always skip them.
+    /// without an id always skip missed occurrences.
     #[must_use]
     pub fn missed(mut self, missed: Missed) -> Self {
         self.missed = missed;

@@ -92,7 +92,7 @@ impl Tick {
         self.handle.post_as(id, chat, content.into()).await
     }
 
-    /// Returns a handle to the bot. Clone it to use it after this run.
+    /// Returns a handle to the bot. Clone the handle if you need it after this run.
     pub fn handle(&self) -> &BotHandle {
         &self.handle
     }

@@ -100,7 +100,7 @@ impl TurnRun {
             self.store_recent_input(&recent).await;
         }
         if is_rest {
-            tracing::info!(chat = %self.scope.shown(), "skipped the rest of an answer that the user's app split");
+            tracing::info!(chat = %self.scope.shown(), "skipped the remaining parts of a long answer that the user's app split into several messages");
         }
         Ok(is_rest)
     }

@@ -71,8 +71,8 @@ pub struct Console {
 }
 
 impl Console {
-    /// Creates the console for `node`. Set `may_kill` to let the console kill node processes, and
-    /// only if a supervisor restarts them.
+    /// Creates the console for `node`. `may_kill` lets the console kill node processes. Set it only
+    /// if a supervisor restarts them.
     pub fn new(node: Node, operated: Operated, secret: Secret, may_kill: bool) -> Self {
         let (used, happened) = (Arc::new(pass::Used::new(&node.inner.options.dir)), Arc::default());
         Self { secret, node, operated, used, happened, may_kill }

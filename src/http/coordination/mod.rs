@@ -49,8 +49,8 @@ pub use api::Options;
 /// The OpenAPI 3.1 document.
 pub const OPENAPI: &str = include_str!("openapi.json");
 
-/// Returns the router for the API under `/v1`. It does not authenticate requests: the cluster
-/// listener adds that.
+/// Returns the router for the API under `/v1`. The router does not authenticate requests; the
+/// cluster listener does.
 pub fn router<S: Clone + Send + Sync + 'static>(group: Arc<dyn Group>) -> Router<S> {
     router_with(group, Options::default())
 }

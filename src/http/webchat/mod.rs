@@ -5,7 +5,8 @@
 //! number identifies the same reply on every node. The stream sends that number as the event id.
 //! After reconnecting, the page requests the replies after the last one it showed.
 //!
-//! - Replies are pushed: the stream waits in [`Store::outbox_beyond`] until this node applies more.
+//! - Replies are pushed: the stream waits in [`Store::outbox_beyond`] until this node applies more
+//!   replies.
 //! - The number of open streams is limited, and a rejected page tries the next node. A stream
 //!   buffers one reply at a time, however slowly the client reads.
 //! - The page discovers other nodes with `GET webchat/nodes`. CORS allows only their origins to use
@@ -96,8 +97,9 @@ struct Chat {
 /// Returns the router for `/`, `/chat`, `/webchat/events` and `/webchat/nodes`. Open pages may use
 /// at most half of the process's current file descriptor limit.
 ///
-/// This serves the [open](ChatAccess::Open) page. To follow the mode of a bot's provider, use
-/// [`Bot::router`](crate::Bot::router) or [`public::router`](super::public::router).
+/// This router serves the page with [open](ChatAccess::Open) access. To apply the access mode of a
+/// bot's provider, use [`Bot::router`](crate::Bot::router) or
+/// [`public::router`](super::public::router).
 pub fn router<S: Clone + Send + Sync + 'static>(
     store: Arc<dyn Store>,
     options: Options,

@@ -509,7 +509,7 @@ fn closed(code: Option<u16>, resumes: bool) -> End {
         Some(4_004) => End::Closed(Closed::Unlinked),
         Some(code @ (4_003 | 4_007 | 4_009)) => End::Lost(format!("closed with {code}")),
         Some(4_008) => End::Again("closed with 4008: rate limited".to_owned(), SLOW_WAIT),
-        Some(4_010) => refused("4010: invalid shard; restart the bot to connect again"),
+        Some(4_010) => refused("4010: invalid shard; restart the bot to reconnect"),
         Some(4_011) => refused("4011: the bot is in too many guilds for one connection"),
         Some(4_012) => refused("4012: this gateway version is no longer supported"),
         Some(4_013) => {

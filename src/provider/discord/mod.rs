@@ -13,8 +13,8 @@
 //! replica can *resume* the previous replica's session. Events are redelivered until they are
 //! committed, and are deduplicated by id. Heartbeats also acknowledge only committed events.
 //!
-//! Before identifying, the provider checks the remaining quota and slows down as it shrinks, so
-//! that a reconnect loop cannot exhaust it, however many replicas there are.
+//! Before identifying, the provider checks the remaining quota and slows down as the quota shrinks.
+//! A reconnect loop therefore cannot exhaust the quota, no matter how many replicas there are.
 //!
 //! # Handled events
 //!
@@ -25,10 +25,10 @@
 //!
 //! # Interactions
 //!
-//! Discord requires an interaction to be acknowledged within three seconds. The provider
-//! acknowledges it after committing it. The first reply to a command or form edits the deferred
-//! response, because edits are idempotent and follow-up messages are not. Other replies are sent
-//! with a nonce, which Discord deduplicates for a few minutes.
+//! Discord requires an interaction to be acknowledged within three seconds. The provider commits
+//! the interaction first and then acknowledges it. The first reply to a command or form edits the
+//! deferred response, because edits are idempotent and follow-up messages are not. Other replies
+//! are sent with a nonce, which Discord deduplicates for a few minutes.
 //!
 //! A command that gets no reply shows "thinking" until its token expires after 15 minutes. If a
 //! replica fails between the commit and the acknowledgement, Discord shows the interaction as

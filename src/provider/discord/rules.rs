@@ -26,12 +26,12 @@ impl Rules for DiscordRules {
     fn unmet_requirement(&self, _kind: MediaKind, media: &Media) -> Option<&'static str> {
         match &media.url {
             _ if media.is_file() => None,
-            None => Some("a file must be uploaded or have a URL, because there are no file ids"),
+            None => Some("the platform has no file ids, so a file must be uploaded or have a URL"),
             Some(url) if url.chars().count() > EMBED_URL_CHARS_MAX || !has_qualified_host(url) => {
                 Some("an image's URL must have a domain and at most 2,048 characters")
             }
             Some(_) if media.is_none_of(&EMBED_TYPES) => {
-                Some("an image by URL must be JPEG, PNG, WebP, GIF or AVIF")
+                Some("an image sent by URL must be JPEG, PNG, WebP, GIF or AVIF")
             }
             Some(_) => None,
         }

@@ -39,7 +39,7 @@ impl Meta {
     ///
     /// Use 20 for a WhatsApp number that is shared with the WhatsApp Business app, and up to 1,000
     /// for a number that Meta has upgraded. The limit is divided among the replicas. Zero disables
-    /// rate limiting, for servers other than Meta's.
+    /// rate limiting, which is intended for servers other than Meta's.
     #[doc(alias("rate limit", "throughput"))]
     #[must_use]
     pub fn per_second(mut self, messages: u32) -> Self {

@@ -18,8 +18,8 @@
 //!
 //! A chat id has the form `account/user`: the phone number or page that received the message, and
 //! the sender. The sender is identified by phone number if available, and otherwise by Meta's user
-//! id. A user known by both stays in one chat. Several accounts can share one webhook. Events for
-//! accounts that were not added with [`Meta::account`] are counted and skipped.
+//! id. A user who has both ids still has only one chat. Several accounts can share one webhook.
+//! Events for accounts that were not added with [`Meta::account`] are counted and skipped.
 //!
 //! Texts, button presses, files and forms from users start a turn. Edits, deletions, reactions and
 //! the business's own messages do not, because a conversation would mistake them for answers.

@@ -120,7 +120,7 @@ impl Telegram {
     ///
     /// Each private chat is also limited to an average of one message per second, and each group to
     /// 20 per minute. In webhook mode, the limit is divided among the replicas. Zero disables rate
-    /// limiting, for servers other than Telegram's.
+    /// limiting, which is intended for servers other than Telegram's.
     #[doc(alias("rate limit"))]
     #[must_use]
     pub fn per_second(mut self, messages: u32) -> Self {
@@ -170,7 +170,7 @@ impl Telegram {
             Ok(()) | Err(BotApiError::Said { code: 400 | 404, .. }) => Ok(()),
             Err(fault) => {
                 let why = format!("failed to get the bot's username: {fault}");
-                tracing::warn!(provider = %self.id, %why, "cannot handle a command yet; retrying");
+                tracing::warn!(provider = %self.id, %why, "cannot handle commands until the bot's username is known; retrying");
                 Err(why)
             }
         }

@@ -16,14 +16,14 @@
 //! polling or by webhook.
 //!
 //! Telegram serves one poller at a time and ends the older request with 409. A new replica
-//! therefore takes over immediately, and a frozen predecessor learns that it was replaced. Two
-//! programs that poll with the same token keep interrupting each other and each receive only some
-//! messages. The provider reports this as an error.
+//! therefore takes over immediately, and an unresponsive predecessor finds out that it was
+//! replaced. Two programs that poll with the same token keep interrupting each other and each
+//! receive only some messages. The provider reports this as an error.
 //!
 //! # Groups
 //!
 //! In a group, a bot receives only commands and replies to its own messages, unless it is an admin
-//! or its privacy mode is off. Its questions in groups therefore prompt the user to reply.
+//! or its privacy mode is off. The bot's questions in groups therefore prompt the user to reply.
 //!
 //! Each participant has a separate chat key, and each topic is a separate chat (`-100123/7`). A
 //! group's id changes when it becomes a supergroup. The [`ChatMoved`](crate::bot::Event) event

@@ -56,7 +56,8 @@ impl Rules for TelegramRules {
         let (types, requirement): (&[&str], _) = match kind {
             MediaKind::Photo if details.pixels.is_some_and(is_out_of_shape) => {
                 return Some(
-                    "width and height must total at most 10,000 pixels, in a ratio of at most 20",
+                    "width and height must total at most 10,000 pixels, with an aspect \
+                     ratio of at most 20:1",
                 );
             }
             MediaKind::Photo => (
@@ -70,17 +71,18 @@ impl Rules for TelegramRules {
                 &["audio/ogg", "audio/mpeg", "audio/mp4"],
                 "a voice message must be Ogg Opus, MP3 or M4A",
             ),
-            MediaKind::Voice => (&["audio/ogg"], "a voice message by URL must be Ogg Opus"),
+            MediaKind::Voice => (&["audio/ogg"], "a voice message sent by URL must be Ogg Opus"),
             // An animated sticker (TGS) is a gzip file.
             MediaKind::Sticker if is_upload => (
                 &["image/webp", "video/webm", "application/gzip", "application/x-tgsticker"],
                 "a sticker must be WebP, TGS or WebM",
             ),
-            MediaKind::Sticker => (&["image/webp"], "a sticker by URL must be WebP"),
+            MediaKind::Sticker => (&["image/webp"], "a sticker sent by URL must be WebP"),
             MediaKind::Document if is_upload => return None,
-            MediaKind::Document => {
-                (&["application/pdf", "application/zip"], "a document by URL must be PDF or ZIP")
-            }
+            MediaKind::Document => (
+                &["application/pdf", "application/zip"],
+                "a document sent by URL must be PDF or ZIP",
+            ),
         };
         media.is_none_of(types).then_some(requirement)
     }

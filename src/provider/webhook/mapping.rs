@@ -156,7 +156,8 @@ impl Mapping {
         Ok(self)
     }
 
-    /// Sets the path, from the root of the request body, of an array that contains the items.
+    /// Sets the path of the array that contains the items. The path starts at the root of the
+    /// request body.
     pub fn each(mut self, path: &str) -> Result<Self, PathError> {
         self.each = Some(Path::parse(path)?);
         Ok(self)

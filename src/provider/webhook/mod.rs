@@ -151,7 +151,7 @@ impl WebhookProvider {
         self
     }
 
-    /// Allows attachments (`media.url`) to be downloaded from under this URL, such as
+    /// Allows attachments (`media.url`) to be downloaded from locations under this URL, such as
     /// `https://files.example.org/`. Requires the `tls` feature.
     ///
     /// By default nothing is downloaded, because the sender of a message chooses the URL. The host

@@ -24,7 +24,7 @@ pub struct Posted {
     /// In a group chat, the participant who sent the message.
     #[serde(default, deserialize_with = "lenient::optional")]
     pub participant: Option<String>,
-    /// The message text. It is empty if the body has `null`.
+    /// The message text. It is empty if the JSON value is `null`.
     #[serde(deserialize_with = "lenient::or_empty")]
     pub text: String,
 }

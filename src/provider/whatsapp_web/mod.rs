@@ -167,8 +167,8 @@ impl WhatsAppWeb {
         self
     }
 
-    /// Sets the URL from which attachments are downloaded instead of WhatsApp's media host. Use it
-    /// to test against a mock.
+    /// Sets the URL to download attachments from, overriding WhatsApp's media host. Use it to test
+    /// against a mock.
     #[must_use]
     pub fn media_url(mut self, url: impl Into<String>) -> Self {
         self.media_url = url.into().trim_end_matches('/').to_owned();
@@ -199,7 +199,8 @@ impl WhatsAppWeb {
         self
     }
 
-    /// Sets a callback that receives the linking steps, instead of printing them to the terminal.
+    /// Sets a callback that receives the linking steps. The steps are then not printed to the
+    /// terminal.
     #[must_use]
     pub fn on_pairing(mut self, told: impl Fn(&Pairing) + Send + Sync + 'static) -> Self {
         self.on_pairing = Arc::new(told);

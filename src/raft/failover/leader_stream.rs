@@ -103,7 +103,7 @@ pub(crate) async fn follow(member: &Member, vote: Vote) -> Infallible {
                 }
             }
             Err(Failed::Refused) if greeted.is_some() => {
-                suspect(member, vote, "its connection closed and it refuses new ones");
+                suspect(member, vote, "its connection closed and it refuses new connections");
                 // From now on only to see whether it is back.
                 pause = pause_max;
             }

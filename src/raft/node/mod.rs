@@ -174,7 +174,7 @@ impl Node {
     /// Waits until this node halts on a log entry or snapshot that its version does not understand,
     /// and returns a message with the cause and the fix.
     ///
-    /// A halted node no longer participates in the cluster. It skips nothing, so a newer version
+    /// A halted node no longer participates in the cluster. It skips no entries, so a newer version
     /// can resume from the same directory.
     pub async fn halted(&self) -> String {
         let Ok(member) = self.inner.member() else { return std::future::pending().await };
@@ -204,7 +204,7 @@ impl Node {
     /// nodes are first reassigned. This node keeps serving requests.
     ///
     /// [`Node::shutdown`] calls this method. If you have other work to finish before shutdown, call
-    /// it before that work, because the process may be killed before it finishes.
+    /// this method first, because the process may be killed before that work finishes.
     pub async fn prepare_stop(&self) {
         if self.inner.options.demote_on_stop
             && let Ok(member) = self.inner.member()

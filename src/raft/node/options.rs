@@ -48,8 +48,8 @@ pub struct Timing {
 impl Timing {
     /// Derives all timeouts from the Raft heartbeat interval.
     ///
-    /// The election timeout is 3 to 6 intervals, the connect timeout is 10 and the append timeout
-    /// is 20.
+    /// The election timeout is 3 to 6 intervals, the connect timeout is 10 intervals and the append
+    /// timeout is 20 intervals.
     pub fn from_heartbeat_interval(interval: Duration) -> Self {
         Self {
             heartbeat: interval,
@@ -97,8 +97,9 @@ pub struct NodeLimits {
     pub commands_waiting_max: usize,
     /// The number of log entries after which a snapshot is built. Defaults to 50,000.
     pub snapshot_every: u64,
-    /// The log size in bytes after which a snapshot is built, or a quarter of the last snapshot's
-    /// size if that is larger. If zero, only the entry count applies. Defaults to 64 MiB.
+    /// The log size in bytes after which a snapshot is built. If a quarter of the last snapshot's
+    /// size is larger, that size is used instead. If zero, only the entry count applies. Defaults
+    /// to 64 MiB.
     pub snapshot_every_bytes: u64,
     /// The number of log entries retained after a snapshot, so that a follower that is slightly
     /// behind can catch up from the log. Defaults to 20,000.

@@ -53,7 +53,7 @@ pub enum SecretError {
     },
 }
 
-/// The secret shared by all nodes of a cluster. Renewing it affects all clones.
+/// The secret shared by all nodes of a cluster. Calling `renew` affects all clones.
 #[derive(Clone)]
 pub struct Secret {
     /// What it was made of.

@@ -158,7 +158,7 @@ pub(super) fn read(text: &str, locale: &Locale, today: Today) -> Result<Date, Pr
         (_, _, None) if written.is_next => Vec::new(),
         ([], Some(_), _) | ([], _, Some(_)) if !today.is_exact => {
             tracing::warn!(
-                "cannot read a relative date such as \"tomorrow\" without a time zone; \
+                "cannot parse a relative date such as \"tomorrow\" without a time zone; \
                  call time_zone(..) on the bot builder"
             );
             return Err(Problem::NeedsFullDate(example()));

@@ -17,13 +17,13 @@ pub(super) enum Problem {
 #[rustfmt::skip]
 const TEXTS: &[(&str, [&str; 8])] = &[
     ("en", [
-        "Please enter one number in digits, such as 12.",
+        "Please enter a single number in digits, such as 12.",
         "Please enter a whole number without separators, such as {}.",
         "That number is too large or too small. Please enter another one, such as 12.",
-        "Please enter one date, such as {}.",
+        "Please enter a single date, such as {}.",
         "That date does not exist. Please enter a date such as {}.",
         "Please enter the date with its full year, such as {}.",
-        "Please enter one time, such as {}.",
+        "Please enter a single time, such as {}.",
         "That could mean {} or {}. Please enter the one that you mean.",
     ]),
     ("de", [

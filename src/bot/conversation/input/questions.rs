@@ -12,14 +12,14 @@ use crate::bot::conversation::ask::Ask;
 use crate::types::Message;
 
 impl<'c, S> Ask<'c, S, String> {
-    /// Reads the answer as a number, written in the way of the user's language.
+    /// Parses the answer as a number, using the conventions of the user's language.
     ///
     /// `T` is an integer or floating-point type, or any other type whose [`FromStr`] accepts
     /// `-1234.5`. The answer may use the digits of any script, grouping separators, and one unit or
     /// currency: `1,5`, `1.000,50 €` and `4 people` are all accepted. The unit is ignored.
     ///
     /// If the answer is ambiguous, is not a single number or does not fit into `T`, the bot explains
-    /// the problem and waits for another answer. Use [`Ask::otherwise`] to change that text.
+    /// the problem and waits for another answer. Use [`Ask::otherwise`] to change the explanation.
     ///
     /// ```no_run
     /// # use botmesh::bot::{Convo, ConvoError};
@@ -33,14 +33,14 @@ impl<'c, S> Ask<'c, S, String> {
         self.localized(|text, locale, _| number::read(text, locale))
     }
 
-    /// Reads the answer as a date, such as `2027-04-03`, `3.4.`, `April 3rd` or `tomorrow`.
+    /// Parses the answer as a date, such as `2027-04-03`, `3.4.`, `April 3rd` or `tomorrow`.
     ///
     /// The user's language and region decide the order of day and month. Weekdays and words such as
-    /// "tomorrow" count from the day on which the answer was sent. They are accepted only if you set
-    /// the bot's [time zone](crate::BotBuilder::time_zone).
+    /// "tomorrow" are relative to the day on which the answer was sent. They are accepted only if
+    /// you set the bot's [time zone](crate::BotBuilder::time_zone).
     ///
     /// If the answer is ambiguous or is not a valid date, the bot explains the problem and waits for
-    /// another answer. Use [`Ask::otherwise`] to change that text.
+    /// another answer. Use [`Ask::otherwise`] to change the explanation.
     ///
     /// ```no_run
     /// # use botmesh::bot::{Convo, ConvoError};
@@ -68,13 +68,13 @@ impl<'c, S> Ask<'c, S, String> {
         })
     }
 
-    /// Reads the answer as a time of day, such as `19:30`, `7pm`, `19h30` or `noon`.
+    /// Parses the answer as a time of day, such as `19:30`, `7pm`, `19h30` or `noon`.
     ///
-    /// `7` is always ambiguous. `7:30` is ambiguous unless the user's locale has a 24-hour clock, or
-    /// it is the title of one of the question's [buttons](Ask::buttons).
+    /// `7` is always ambiguous. `7:30` is ambiguous unless the user's locale uses a 24-hour clock or
+    /// the answer matches the title of one of the question's [buttons](Ask::buttons).
     ///
     /// If the answer is ambiguous or is not a valid time, the bot explains the problem and waits for
-    /// another answer. Use [`Ask::otherwise`] to change that text.
+    /// another answer. Use [`Ask::otherwise`] to change the explanation.
     ///
     /// ```no_run
     /// # use botmesh::bot::{Convo, ConvoError};
