@@ -34,6 +34,7 @@ mod bot {
     mod meta;
     mod meta_client;
     mod meta_people;
+    mod misleading_answers;
     mod odd_mail;
     mod order_flow;
     mod outreach;

@@ -47,6 +47,11 @@ pub(crate) fn is_emoji(character: char) -> bool {
             || is_flag_tag(character))
 }
 
+/// Returns `true` for an emoji that negates the text next to it. Unicode has no property for this.
+pub(crate) fn is_negation(character: char) -> bool {
+    "👎❌❎✖✗✘🚫⛔🙅".contains(character)
+}
+
 pub(crate) fn is_punctuation(character: char) -> bool {
     GeneralCategoryGroup::Punctuation.contains(category(character))
 }

@@ -13,7 +13,7 @@ use super::taps::{INACTIVE, wiping};
 use support::bot_api::{BotApi, TOKEN};
 
 /// The reply to an answer that is not accepted.
-const AGAIN: &str = "?";
+pub(super) const AGAIN: &str = "?";
 /// Asks the kind of question that its state names, or offers the titles in it, and repeats the value.
 const ASK: FlowId<String> = FlowId::new("ask");
 
@@ -23,6 +23,7 @@ async fn ask(c: &mut Convo<String>) -> Result {
     let value = match kind.as_str() {
         "confirm" => question.confirm().await?.to_string(),
         "number" => question.number::<f64>().otherwise(AGAIN).await?.to_string(),
+        "integer" => question.number::<u32>().otherwise(AGAIN).await?.to_string(),
         "date" => question.date().otherwise(AGAIN).await?.to_string(),
         "time" => question.time().otherwise(AGAIN).await?.to_string(),
         titles => {
@@ -41,7 +42,7 @@ fn asking(bot: BotBuilder) -> BotBuilder {
 }
 
 /// Asks a new user for each answer, and checks the reply.
-async fn answers(lang: Option<&str>, kind: &str, cases: &[(&str, &str)]) {
+pub(super) async fn answers(lang: Option<&str>, kind: &str, cases: &[(&str, &str)]) {
     let mut bots = Bots::new();
     let a = bots.start(asking).await;
     for (n, (typed, wanted)) in cases.iter().enumerate() {
@@ -56,7 +57,7 @@ async fn answers(lang: Option<&str>, kind: &str, cases: &[(&str, &str)]) {
 }
 
 /// Does the same on Telegram, whose buttons show no positions.
-async fn answers_under_buttons(titles: &str, cases: &[(&str, &str)]) {
+pub(super) async fn answers_under_buttons(titles: &str, cases: &[(&str, &str)]) {
     let api = BotApi::start().await;
     let telegram = Telegram::new("tg", TOKEN).base_url(&api.url).poll_seconds(20);
     let _a = super::discord::start(&MemoryHub::new(), telegram, asking).await;

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::bot::command::without_bot_name;
-use crate::content::positions::{numbering_is_ambiguous, numbers_in, whole_number};
+use crate::content::characters::is_negation;
+use crate::content::positions::{has_limit, numbering_is_ambiguous, numbers_in, whole_number};
 use crate::content::taps::{ShownBy, Tap, short_digest};
 use crate::content::{
     Choice, Content, Kind, Platform, Received, fit, is_same_word, matching_titles, simplified,
@@ -96,7 +97,10 @@ impl Shown {
             },
             None if self.choices.is_empty() => None,
             None if closed || message.received() == Received::Text => {
+                // "Refund ❌" does not ask for a refund, unless the title has such an emoji too.
+                let is_negated = message.text.contains(is_negation);
                 self.typed(&without_bot_name(&message.text), closed)
+                    .filter(|at| !is_negated || self.choices[*at].1.contains(is_negation))
             }
             None => None,
         };
@@ -138,7 +142,7 @@ impl Shown {
             // Under "Keep" and "Delete 1 file", the user may mean the first button by 1.
             let is_lone = titles.iter().filter(|one| numbers_in(one).next().is_some()).count() == 1;
             let may_be_position = is_lone && (1..=titles.len()).contains(&number);
-            let found = self.only(|_, title| mentions(title));
+            let found = self.only(|_, title| mentions(title)).filter(|at| !has_limit(titles[*at]));
             return found.filter(|at| !may_be_position || at + 1 == number);
         }
         // A person can mean a numeric id only if the title starts with it, as "18:00" does with 18.

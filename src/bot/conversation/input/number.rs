@@ -8,7 +8,7 @@ use super::problem::Problem;
 use super::scan::prepared;
 use super::units::{may_follow, may_precede};
 use super::yes_and_no::without_courtesy;
-use crate::content::characters::{is_emoji, with_ascii_digits};
+use crate::content::characters::{is_emoji, is_negation, with_ascii_digits};
 
 /// Longer numbers would overflow an `f32` to infinity, which `FromStr` does not report.
 const DIGITS_MAX: usize = 38;
@@ -41,7 +41,12 @@ pub(super) fn read<T: FromStr>(text: &str, locale: &Locale) -> Result<T, Problem
     let text = text.ok_or(Problem::NotNumber)?.replace('،', ",");
     let (sign, digits) = signed_digits(&text, locale).ok_or(Problem::NotNumber)?;
     let takes_fractions = "0.5".parse::<T>().is_ok();
-    let (whole, fraction) = match &readings(digits, locale.decimal_separator())[..] {
+    let mut found = readings(digits, locale.decimal_separator());
+    // A whole number is rarely typed with three decimals, and the app's language may not be the user's own.
+    if !takes_fractions && matches!(&found[..], [(_, fraction)] if fraction == "000") {
+        found = readings(digits, None);
+    }
+    let (whole, fraction) = match &found[..] {
         [] => return Err(Problem::NotNumber),
         [only] => only.clone(),
         [(grouped, _), (whole, fraction), ..] => {
@@ -102,7 +107,7 @@ fn signed_digits<'a>(text: &'a str, locale: &Locale) -> Option<(&'static str, &'
 /// Removes the punctuation and emoji that end a sentence.
 fn without_end(text: &str) -> &str {
     text.trim_end_matches(|c| {
-        " .,!?。、।؟\"”“»*".contains(c) || (is_emoji(c) && !"➕➖👎❌".contains(c))
+        " .,!?。、।؟\"”“»*".contains(c) || (is_emoji(c) && !is_negation(c) && !"➕➖".contains(c))
     })
 }
 

@@ -5,7 +5,7 @@
 use icu_properties::CodePointMapData;
 use icu_properties::props::{GeneralCategory, Script};
 
-use crate::content::characters::{category, is_emoji, is_letter};
+use crate::content::characters::{category, is_emoji, is_letter, is_negation};
 use crate::content::folded;
 
 /// The longest answer that is read, in bytes.
@@ -92,7 +92,7 @@ pub(super) fn entries<M: Copy, const N: usize>(meanings: [M; N], rows: &[Row<N>]
     entries
 }
 
-/// Splits a [prepared] answer, and skips its spaces and unknown emoji.
+/// Splits a [prepared] answer, and skips its spaces and decorative emoji.
 ///
 /// Returns `None` if a word is unknown, or has several meanings of equal precedence.
 pub(super) fn scan<'a, M: Copy + PartialEq + 'a>(
@@ -122,7 +122,7 @@ pub(super) fn scan<'a, M: Copy + PartialEq + 'a>(
             tokens.push(Token::Number(value, value.to_string().len()));
             length
         } else {
-            if first != ' ' && !is_emoji(first) {
+            if is_negation(first) || (first != ' ' && !is_emoji(first)) {
                 tokens.push(Token::Sign(first));
             }
             first.len_utf8()

@@ -15,6 +15,8 @@ enum Period {
     Pm,
     Morning,
     Afternoon,
+    Evening,
+    /// Includes the evening and the hours after midnight.
     Night,
     /// Noon itself, or with an hour, the middle of the day.
     Noon,
@@ -33,46 +35,55 @@ enum Word {
     Filler,
 }
 
-/// Morning, afternoon, evening or night, noon, midnight, [`Word::Hours`], [`Word::OClock`] and fillers.
+/// Morning, afternoon, evening, night, noon, midnight, [`Word::Hours`], [`Word::OClock`] and fillers.
 #[rustfmt::skip]
-const WORDS: &[Row<8>] = &[
-    ("en", ["morning", "afternoon", "evening|night|tonight", "noon|midday", "midnight", "h|hrs", "o'clock|oclock", "at|in the|this|please"]),
-    ("ar", ["صباحا|ص", "مساء|مساءا|م|عصرا", "ليلا", "ظهرا|الظهر", "منتصف الليل", "", "", "الساعة"]),
-    ("cs", ["ráno|dopoledne", "odpoledne", "večer", "poledne", "půlnoc", "hod|hodin", "", "~v|~ve"]),
-    ("da", ["om morgenen", "om eftermiddagen", "om aftenen", "", "midnat", "", "", "kl|klokken"]),
-    ("de", ["morgens|früh|vormittags", "nachmittags|am nachmittag", "abends|am abend|nachts", "mittag|mittags", "mitternacht", "uhr", "", "um|bitte"]),
-    ("el", ["πμ|π.μ.|το πρωί", "μμ|μ.μ.|το απόγευμα", "το βράδυ", "μεσημέρι", "μεσάνυχτα", "", "", "στις"]),
-    ("es", ["de la mañana|de la madrugada", "de la tarde", "de la noche", "mediodía|del mediodía", "medianoche", "hs", "horas|en punto", "a las|a la|las|al|por favor"]),
-    ("fi", ["aamulla", "iltapäivällä", "illalla", "keskipäivä", "keskiyö", "", "", "klo|kello"]),
-    ("fr", ["du matin", "de l'après-midi", "du soir", "midi", "minuit", "heure|heures", "", "à"]),
-    ("he", ["בבוקר", "אחר הצהריים", "בערב|בלילה", "בצהריים", "חצות", "", "", "בשעה"]),
-    ("hi", ["सुबह", "शाम", "रात", "दोपहर", "आधी रात", "", "बजे", ""]),
-    ("hr", ["ujutro", "popodne", "navečer", "podne", "ponoć", "sati", "", "~u"]),
-    ("hu", ["reggel|délelőtt", "délután", "~este", "~dél|délben", "éjfél", "", "~óra|órakor", "kor"]),
-    ("id", ["pagi", "sore", "malam", "tengah hari", "tengah malam", "", "", "jam|pukul"]),
-    ("it", ["di mattina|del mattino", "del pomeriggio", "di sera|di notte", "mezzogiorno", "mezzanotte", "", "", "alle|ore"]),
-    ("ja", ["午前|朝", "午後|夕方", "夜", "正午|昼", "", "", "時", "の|に|です"]),
-    ("ko", ["오전|아침|새벽", "오후", "저녁|밤", "정오|낮", "자정", "", "시", "에"]),
-    ("nb", ["om morgenen", "om ettermiddagen", "om kvelden", "", "midnatt", "", "", "kl|klokka"]),
-    ("nl", ["'s ochtends|'s morgens", "'s middags", "'s avonds|'s nachts", "", "middernacht", "uur|~u", "", "~om"]),
-    ("pl", ["rano", "po południu", "wieczorem|w nocy", "południe", "północ", "", "", "~o|~w|godz"]),
-    ("pt", ["da manhã|da madrugada", "da tarde", "da noite", "meio-dia|meio dia", "meia-noite|meia noite", "hs", "horas", "às|ao"]),
-    ("ro", ["dimineața", "după-amiaza", "seara", "amiază", "miezul nopții", "", "", "la ora|~la|~ora"]),
-    ("ru", ["утра", "", "вечера|ночи", "полдень|дня", "полночь", "ч", "час|часа|часов", "в"]),
-    ("sv", ["på morgonen", "på eftermiddagen", "på kvällen", "", "midnatt", "", "", "kl|klockan"]),
-    ("tr", ["sabah", "öğleden sonra", "akşam|gece", "öğlen", "gece yarısı", "", "", "saat"]),
-    ("uk", ["ранку", "", "вечора|ночі", "опівдні|дня", "опівночі", "", "", "о|об"]),
-    ("vi", ["sáng", "chiều", "tối|đêm", "trưa", "nửa đêm", "", "giờ", "lúc"]),
-    ("zh", ["上午|早上|早晨|凌晨", "下午|傍晚", "晚上|今晚", "中午", "午夜", "", "点|點|点钟|點鐘|时", "整"]),
+const WORDS: &[Row<9>] = &[
+    ("en", ["morning", "afternoon", "evening", "night|tonight", "noon|midday", "midnight", "h|hrs", "o'clock|oclock", "at|in the|this|please"]),
+    ("ar", ["صباحا|ص", "مساء|مساءا|م|عصرا", "", "ليلا", "ظهرا|الظهر", "منتصف الليل", "", "", "الساعة"]),
+    ("cs", ["ráno|dopoledne", "odpoledne", "večer", "", "poledne", "půlnoc", "hod|hodin", "", "~v|~ve"]),
+    ("da", ["om morgenen", "om eftermiddagen", "om aftenen", "", "", "midnat", "", "", "kl|klokken"]),
+    ("de", ["morgens|früh|vormittags", "nachmittags|am nachmittag", "abends|am abend", "nachts", "mittag|mittags", "mitternacht", "uhr", "", "um|bitte"]),
+    ("el", ["πμ|π.μ.|το πρωί", "μμ|μ.μ.|το απόγευμα", "", "το βράδυ", "μεσημέρι", "μεσάνυχτα", "", "", "στις"]),
+    ("es", ["de la mañana|de la madrugada", "de la tarde", "", "de la noche", "mediodía|del mediodía", "medianoche", "hs", "horas|en punto", "a las|a la|las|al|por favor"]),
+    ("fi", ["aamulla", "iltapäivällä", "illalla", "", "keskipäivä", "keskiyö", "", "", "klo|kello"]),
+    ("fr", ["du matin", "de l'après-midi", "du soir", "", "midi", "minuit", "heure|heures", "", "à"]),
+    ("he", ["בבוקר", "אחר הצהריים", "בערב", "בלילה", "בצהריים", "חצות", "", "", "בשעה"]),
+    ("hi", ["सुबह", "शाम", "", "रात", "दोपहर", "आधी रात", "", "बजे", ""]),
+    ("hr", ["ujutro", "popodne", "navečer", "", "podne", "ponoć", "sati", "", "~u"]),
+    ("hu", ["reggel|délelőtt", "délután", "~este", "", "~dél|délben", "éjfél", "", "~óra|órakor", "kor"]),
+    ("id", ["pagi", "sore", "", "malam", "tengah hari", "tengah malam", "", "", "jam|pukul"]),
+    ("it", ["di mattina|del mattino", "del pomeriggio", "di sera", "di notte", "mezzogiorno", "mezzanotte", "", "", "alle|ore"]),
+    ("ja", ["午前|朝", "午後|夕方", "", "夜", "正午|昼", "", "", "時", "の|に|です"]),
+    ("ko", ["오전|아침|새벽", "오후", "저녁", "밤", "정오|낮", "자정", "", "시", "에"]),
+    ("nb", ["om morgenen", "om ettermiddagen", "om kvelden", "", "", "midnatt", "", "", "kl|klokka"]),
+    ("nl", ["'s ochtends|'s morgens", "'s middags", "'s avonds", "'s nachts", "", "middernacht", "uur|~u", "", "~om"]),
+    ("pl", ["rano", "po południu", "wieczorem", "w nocy", "południe", "północ", "", "", "~o|~w|godz"]),
+    ("pt", ["da manhã|da madrugada", "da tarde", "", "da noite", "meio-dia|meio dia", "meia-noite|meia noite", "hs", "horas", "às|ao"]),
+    ("ro", ["dimineața", "după-amiaza", "seara", "", "amiază", "miezul nopții", "", "", "la ora|~la|~ora"]),
+    ("ru", ["утра", "", "вечера", "ночи", "полдень|дня", "полночь", "ч", "час|часа|часов", "в"]),
+    ("sv", ["på morgonen", "på eftermiddagen", "på kvällen", "", "", "midnatt", "", "", "kl|klockan"]),
+    ("tr", ["sabah", "öğleden sonra", "akşam", "gece", "öğlen", "gece yarısı", "", "", "saat"]),
+    ("uk", ["ранку", "", "вечора", "ночі", "опівдні|дня", "опівночі", "", "", "о|об"]),
+    ("vi", ["sáng", "chiều", "", "tối|đêm", "trưa", "nửa đêm", "", "giờ", "lúc"]),
+    ("zh", ["上午|早上|早晨|凌晨", "下午|傍晚", "", "晚上|今晚", "中午", "午夜", "", "点|點|点钟|點鐘|时", "整"]),
 ];
 
 static ENTRIES: LazyLock<Vec<Entry<Word>>> = LazyLock::new(|| {
-    let [am, pm, morning, afternoon, night, noon, midnight] = {
-        use Period::{Afternoon, Am, Midnight, Morning, Night, Noon, Pm};
-        [Am, Pm, Morning, Afternoon, Night, Noon, Midnight].map(Word::Period)
+    let [am, pm, morning, afternoon, evening, night, noon, midnight] = {
+        use Period::{Afternoon, Am, Evening, Midnight, Morning, Night, Noon, Pm};
+        [Am, Pm, Morning, Afternoon, Evening, Night, Noon, Midnight].map(Word::Period)
     };
-    let columns =
-        [morning, afternoon, night, noon, midnight, Word::Hours, Word::OClock, Word::Filler];
+    let columns = [
+        morning,
+        afternoon,
+        evening,
+        night,
+        noon,
+        midnight,
+        Word::Hours,
+        Word::OClock,
+        Word::Filler,
+    ];
     let everywhere =
         ["am|a.m.|a. m.", "pm|p.m.|p. m.", "min|分|분", "半|반|y media|e meia|e mezza|et demie"];
     let mut all = entries(columns, WORDS);
@@ -94,6 +105,9 @@ pub(super) fn read(text: &str, language: &str, may_use_12_hours: bool) -> Result
     let invalid =
         || Problem::NotTime(if may_use_12_hours { "7:30 PM" } else { "19:30" }.to_owned());
     let tokens = prepared(text).and_then(|text| scan(&text, language, ENTRIES.iter()));
+    // German `am 8` is a date.
+    let tokens = tokens
+        .filter(|all| language != "de" || all.first() != Some(&Phrase(Word::Period(Period::Am))));
     let (period, rest) = tokens.as_deref().and_then(split_period).ok_or_else(invalid)?;
     let Written { hour, minute, second, is_24_hours } = match (period, rest) {
         (Some(Period::Noon), []) => return Ok(jiff::civil::time(12, 0, 0, 0)),
@@ -112,7 +126,9 @@ pub(super) fn read(text: &str, language: &str, may_use_12_hours: bool) -> Result
     let hour = match (period, hour) {
         (None, 1..=11) if !is_24_hours.unwrap_or(!may_use_12_hours) => return Err(ambiguous()),
         // The words for these periods cover both readings.
-        (Some(Period::Morning), 12) | (Some(Period::Night), 4..=5) => return Err(ambiguous()),
+        (Some(Period::Morning), 12)
+        | (Some(Period::Evening), 1..=3)
+        | (Some(Period::Night), 4..=5) => return Err(ambiguous()),
         (None, 24) if (minute, second) == (0, 0) => Some(0),
         (None, _) => Some(hour),
         (Some(period), _) => hour_in(period, hour),
@@ -187,12 +203,16 @@ fn written(tokens: &[Token<Word>]) -> Option<Written> {
 
 /// Converts an hour to the 24-hour clock. Returns `None` if the period does not have that hour.
 fn hour_in(period: Period, hour: i32) -> Option<i32> {
-    use Period::{Afternoon, Am, Midnight, Morning, Night, Noon, Pm};
+    use Period::{Afternoon, Am, Evening, Midnight, Morning, Night, Noon, Pm};
     match (period, hour) {
-        (Am | Night | Midnight, 12) => Some(0),
+        (Am | Evening | Night | Midnight, 12) => Some(0),
         (Am | Morning, 0..=11) | (Pm | Afternoon, 12..=23) | (Noon, 11..=17) => Some(hour),
-        (Night, 0..=3 | 17..=23) | (Midnight, 0) => Some(hour),
-        (Pm, 1..=11) | (Afternoon, 0..=11) | (Night, 6..=11) | (Noon, 1..=5) => Some(hour + 12),
+        (Night, 0..=3 | 17..=23) | (Evening, 16..=23) | (Midnight, 0) => Some(hour),
+        (Pm, 1..=11)
+        | (Afternoon, 0..=11)
+        | (Evening, 4..=11)
+        | (Night, 6..=11)
+        | (Noon, 1..=5) => Some(hour + 12),
         _ => None,
     }
 }

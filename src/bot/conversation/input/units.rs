@@ -12,22 +12,24 @@ use super::scan::{han_digit, is_unspaced};
 use crate::content::characters::{category, is_letter};
 use crate::content::folded;
 
-/// Multipliers, fractions, cents and qualifiers, as whole words.
+/// Multipliers, fractions, cents, qualifiers and times of day, as whole words. `o` is a mistyped zero.
 const CHANGING_WORDS: &str = "\
     b bil bn bln c cr ct e k kk l lac lacs m md mds mi mia mil mila mili mill mille milles mio mld mln mm mn mrd p t tn tr w \
     bi bin cien cem jt rb sto stů sta sute sută tis tsd tys tỷ tỉ yüz thou grand gross pence \
+    o am pm uhr doz score couple couples extra teur keur luca lucas palo palos củ chục rưỡi stów stówy \
+    cts rp rappen paisa paise kuruş grosz groszy grosze øre öre पैसे पैसा тр \
     not no non nicht below above under over less more fewer plus minus max negative mehr weniger más menos mais moins meno più \
     к кк м т тыс тис сто млн млрд не нет ні минус плюс मत नहीं सौ";
 
 /// The same, as the beginnings of words that are inflected.
 const CHANGING_STEMS: &str = "\
     hundred hundert honderd hundra hundre cent ciento száz sata setk ratus trăm \
-    thousand tausend duizend tusen tusin tuhat tisíc tisoč tisuć hiljad tysiąc tysięc ezer mii ribu \
+    thous hazar hazaar hajar tausend duizend tusen tusin tuhat tisíc tisoč tisuć hiljad tysiąc tysięc ezer mii ribu \
     nghìn ngàn migliai millier million milion millón milhão milhões miljo miljar milijo milijun milijar milyo milyar \
     milliar miliar millió juta triệu billi bilion bilh billón bilj trilli trili trilh lakh crore \
-    dozen dutzend dozijn douzaine docena dúzia dozzin dussin tuzin düzine lusin \
+    dozen dutzend dozijn douzaine docena dúzia dozzin dussin tuzin düzine lusin dizaine decena dezena buçuk \
     half halv halb demi medio meio meia mezz third quart viertel drittel tenth fifth penn kope \
-    тысяч тисяч хиљад хиляд миллион миллиард мільйон мільярд милион милиј сот дюжин десят полов коп лям \
+    тыщ косар тысяч тисяч хиљад хиляд миллион миллиард мільйон мільярд милион милиј сот дюжин десят полов коп лям \
     χιλι εκατ δισ ألف الف آلاف الاف مليون ملايين مليار مئة مائة نص هزار میلیون میلیارد \
     אלף אלפי מיליון מיליארד מאות וחצי हज़ार हजार लाख करोड अरब दर्जन হাজার লাখ কোটি";
 
