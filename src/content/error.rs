@@ -1,6 +1,7 @@
 //! Why a content is not taken, at the call that says it.
 
-use super::platform::{Kind, Unit};
+use super::bound::Unit;
+use super::kind::Kind;
 
 /// An error for content that cannot be sent. No part of the content was sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -6,8 +6,10 @@ mod choices;
 mod formatting;
 
 use self::check::check;
+use super::bound::Bound;
 use super::error::ContentError;
-use super::platform::{Bound, Kind, Platform, Support};
+use super::kind::Kind;
+use super::platform::{Platform, Support};
 use super::run::Run;
 use super::said::{Change, Contact, Content, Location};
 use super::split::split;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::file_details::FileDetails;
-use super::platform::Kind;
+use super::kind::Kind;
 use super::{file_type, url};
 
 /// How a platform displays an attachment.

@@ -17,12 +17,14 @@
 //! file into a link. If there is no fallback, the call returns a [`ContentError`] that names the
 //! platform, content kind and limit.
 
+mod bound;
 pub(crate) mod characters;
 mod enclosed;
 mod error;
 mod file_details;
 mod file_type;
 mod fit;
+mod kind;
 mod markup;
 mod media;
 mod part;
@@ -37,15 +39,17 @@ pub(crate) mod taps;
 mod url;
 mod words;
 
+pub use bound::{Bound, Unit};
 pub use error::ContentError;
 pub(crate) use file_type::mime_of;
 pub use fit::fit;
+pub use kind::Kind;
 pub use markup::placeholders;
 pub use media::{Media, MediaKind, Source, StoredFile};
 pub(crate) use part::Part;
 #[cfg(any(feature = "discord", feature = "email", feature = "meta"))]
 pub(crate) use platform::MEDIA;
-pub use platform::{Bound, Kind, Platform, Support, Unit};
+pub use platform::{Platform, Support};
 pub use received::{Choice, File, Received};
 #[cfg(any(feature = "discord", feature = "meta", feature = "telegram"))]
 pub(crate) use rules::Rules;

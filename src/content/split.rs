@@ -9,8 +9,8 @@ use std::ops::Range;
 
 use unicode_segmentation::GraphemeCursor;
 
+use super::bound::Bound;
 use super::enclosed::{self, Enclosed};
-use super::platform::Bound;
 use super::run::Run;
 
 /// The most characters that markup adds at a line break: WhatsApp's `*` and `_` do not span lines.
