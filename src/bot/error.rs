@@ -411,7 +411,7 @@ pub enum Fault {
 #[non_exhaustive]
 pub enum BotError {
     /// The bot was already started. A bot can start only once.
-    #[error("the bot was already started; build a new one to start again")]
+    #[error("the bot has already been started; build a new one to start again")]
     Started,
     /// The coordinator failed.
     #[error(transparent)]

@@ -183,10 +183,10 @@ fn trace(event: &Event) {
     let id_of = |id: &str, key: &str| id.replace(key, &hidden(key));
     match event {
         Event::Leader { name, fence } => {
-            tracing::info!(%name, %fence, "became leader for a provider")
+            tracing::info!(%name, %fence, "this replica became leader for a provider")
         }
         Event::Follower { name, reason } => {
-            tracing::info!(%name, ?reason, "on standby for a provider")
+            tracing::info!(%name, ?reason, "this replica is on standby for a provider")
         }
         Event::LeaseLost { key, reason } => {
             let named = ["session", "provider:", "job:", "broadcast:"];
@@ -218,7 +218,8 @@ fn trace(event: &Event) {
         }
         Event::Undelivered { key, id, why } => {
             let (id, why) = (id_of(id, key), id_of(why, key));
-            tracing::error!(key = %shown(key), %id, %why, "reply stored as undelivered; it will not be retried automatically");
+            tracing::error!(key = %shown(key), %id, %why, "reply stored as undelivered; it will not be retried automatically, so use the \
+                 `dead` subcommand to retry or drop it");
         }
         Event::DeadLetter { key, ticket, id } => {
             tracing::error!(
@@ -231,7 +232,7 @@ fn trace(event: &Event) {
             tracing::error!(%other, "another live process uses this replica id; give each replica a unique id");
         }
         Event::JobGivenUp { id, due_ms, attempts } => {
-            tracing::error!(job = %id, due_ms, attempts, "job occurrence abandoned after its last attempt");
+            tracing::error!(job = %id, due_ms, attempts, "scheduled job run abandoned after its last attempt");
         }
         Event::NotEntered { key, flow } => {
             tracing::warn!(

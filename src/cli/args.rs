@@ -49,7 +49,7 @@ pub(crate) enum Verb {
         #[command(subcommand)]
         what: Measurement,
     },
-    /// Run one node and join an existing cluster (short for `run --join MEMBER`)
+    /// Run a node that joins an existing cluster (short for `run --join MEMBER`)
     Join(JoinArgs),
     /// Remove a node from the cluster permanently
     Leave(LeaveArgs),
@@ -74,7 +74,7 @@ pub(crate) enum Verb {
     CanStop(CanStopArgs),
     /// Move a node's work to other nodes, and wait until it can be stopped
     Drain(DrainArgs),
-    /// Write a snapshot of a node's state now
+    /// Take a snapshot of a node's state immediately
     Snapshot(CallArgs),
     /// Back up a running cluster to a file
     Backup(BackupArgs),
@@ -104,7 +104,7 @@ pub(crate) struct UpArgs {
     lease: Option<String>,
     #[arg(long, value_name = "URL")]
     reply_url: Option<String>,
-    /// Release a chat after each message, even if no other replica needs it
+    /// Release ownership of a chat after each message, even if no other replica needs it
     #[arg(long)]
     no_sticky: bool,
     #[command(flatten)]
@@ -136,7 +136,8 @@ pub(crate) struct SuperviseArgs {
     no_restart: bool,
     #[command(flatten)]
     watch: WatchArgs,
-    /// The command's step timeout; it is killed if shutdown takes 20s longer than this [default: 1m]
+    /// The bot's step timeout; the command is killed if its shutdown exceeds this by 20s
+    /// [default: 1m]
     #[arg(long, value_name = "TIME")]
     step_timeout: Option<String>,
     #[arg(long, hide = true)]
@@ -149,7 +150,7 @@ pub(crate) struct SuperviseArgs {
 /// `join`.
 #[derive(Debug, Args)]
 pub(crate) struct JoinArgs {
-    /// Cluster address of any node of the cluster to join
+    /// Cluster address of an existing member to join through
     #[arg(value_name = "MEMBER")]
     pub(crate) member: String,
     #[command(flatten)]

@@ -23,7 +23,7 @@ use crate::tls::Tls;
 /// `backup`.
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
-    /// File to write; it appears only after the backup is complete and verified
+    /// Path of the backup file, which is created only after the backup is complete and verified
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Succeed even if stored files are missing on every reachable node
@@ -39,7 +39,7 @@ pub(crate) struct RestoreArgs {
     /// Backup file written by `backup`
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Restore even though nodes of the backed-up cluster are running, for example to test a backup
+    /// Restore even if the original cluster is still running, for example to test a backup
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -135,9 +135,9 @@ pub(crate) async fn backup(settings: &Settings, args: &BackupArgs) -> Result<Str
     }
     say(&text);
     Err(Failure::Other(format!(
-        "the backup {shown} is incomplete: it lacks the stored files {}. Everything else can be \
-         restored from it. Start any nodes that are down, or have the bot send the files again, \
-         and take another backup; or pass --allow-missing to accept the loss",
+        "the backup {shown} is incomplete: these stored files are missing: {}. Everything else \
+         can be restored from it. Start any nodes that are down, or have the bot send the files \
+         again, and take another backup; or pass --allow-missing to accept the loss",
         file_records::names(missing.iter())
     )))
 }
@@ -217,7 +217,8 @@ pub(crate) async fn restore(settings: &Settings, args: &RestoreArgs) -> Result<S
         with_progress(|| "verifying and unpacking the backup".to_owned(), restoring).await?;
     if !missing.is_empty() {
         tracing::warn!(
-            "the backup lacks stored files, which the new cluster will report as lost: {}",
+            "some stored files are missing from the backup, and the new cluster will report them \
+             as lost: {}",
             file_records::names(missing.iter())
         );
     }
@@ -301,7 +302,7 @@ pub(crate) async fn recover(settings: &Settings, args: &RecoverArgs) -> Result<S
         tokio::time::sleep(AGAIN).await;
     };
     let others =
-        if others.is_empty() { "no other node responds".to_owned() } else { others.join(", ") };
+        if others.is_empty() { "no other node responded".to_owned() } else { others.join(", ") };
     let warning = format!(
         "This creates a new cluster from {} alone. Acknowledged writes that are missing from this \
          directory will be lost, and the old cluster must never run again. Recover from the node \

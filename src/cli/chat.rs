@@ -62,8 +62,8 @@ impl Provider for Terminal {
 
 pub(crate) fn chat(flows: impl FnOnce(BotBuilder) -> BotBuilder) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime =
-        runtime.map_err(|error| Failure::Other(format!("cannot start a runtime: {error}")))?;
+    let runtime = runtime
+        .map_err(|error| Failure::Other(format!("cannot start the async runtime: {error}")))?;
     let done = runtime.block_on(talk(flows));
     // The thread that reads the terminal has no other end.
     runtime.shutdown_background();

@@ -242,7 +242,7 @@ pub(crate) async fn leave(settings: &Settings, args: &LeaveArgs) -> Result<Strin
     if let Some(warning) = answer["warning"].as_str() {
         text += &format!("warning: {warning}\n");
     }
-    Ok(text + "stop its process and remove its data directory; its id is never used again")
+    Ok(text + "stop its process and remove its data directory; its id will never be reused")
 }
 
 /// A member by id or by name.

@@ -197,7 +197,8 @@ fn disk(dir: &Path) -> Finding {
                     "disk",
                     Verdict::Poor,
                     format!(
-                        "{said}; every message waits for such a write, so put --dir on a faster disk"
+                        "{said}; every message has to wait for a synced write, so put --dir on a \
+                         faster disk"
                     ),
                 ),
             }

@@ -14,7 +14,7 @@ pub(crate) const EXIT_CODES: &[(u8, &str)] = &[
     (5, "No response: the node is unreachable, or the cluster has no quorum."),
     (6, "Rejected: wrong secret, wrong cluster, or the change is not allowed."),
     (7, "The cluster or the data directory requires a newer version of this program."),
-    (8, "`bench` needs a feature that this machine does not allow. It is named on stderr."),
+    (8, "`bench` needs a feature that is unavailable on this machine. See stderr for details."),
     (130, "Killed immediately by a second Ctrl-C."),
 ];
 

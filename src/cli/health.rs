@@ -42,7 +42,7 @@ impl Probe for Health {
             return Err(why);
         }
         if !self.bot_ready.load(Ordering::Acquire) {
-            return Err("the bot has no session yet".to_owned());
+            return Err("the bot has no session with the cluster yet".to_owned());
         }
         if self.bot.get().is_some_and(|bot| bot.draining().is_some()) {
             return Err("the node is drained for shutdown".to_owned());
@@ -89,10 +89,10 @@ impl Probe for Health {
         let (files, (repaired, damaged)) = (report.files.own, self.node.file_repairs());
         text.gauge(
             "botmesh_files_referenced",
-            "Stored files that the cluster needs",
+            "Stored files that are referenced by the cluster's data",
             files.referenced,
         );
-        let help = "Stored files that this node lacks and another may hold";
+        let help = "Stored files missing on this node that another node may hold";
         text.gauge("botmesh_files_missing", help, files.missing);
         text.gauge("botmesh_files_lost", "Stored files that no node holds", files.lost);
         text.counter(

@@ -36,7 +36,7 @@ pub(crate) struct RunArgs {
     peers: Option<String>,
     #[arg(long, value_name = "A,B,C")]
     public_peers: Option<String>,
-    /// Release a chat after each message, even if no other replica needs it
+    /// Release ownership of a chat after each message, even if no other replica needs it
     #[arg(long)]
     no_sticky: bool,
     #[arg(long)]

@@ -89,7 +89,7 @@ impl Draft {
             return Err(Failure::Usage(unusable.join(". Also, ")));
         }
         for why in unusable {
-            tracing::warn!("ignoring an option of this program: {why}");
+            tracing::warn!("ignoring an option set in this program's code: {why}");
         }
         apply_defaults(&options, layers, settings);
         Ok(Self { builder, options, frame: program.frame(settings.demo_webhook) })

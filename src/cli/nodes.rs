@@ -28,7 +28,8 @@ pub(crate) struct DrainArgs {
     /// Cancel the drain and return the node to service
     #[arg(long, conflicts_with_all = ["notice", "wait"])]
     undo: bool,
-    /// How long the node keeps accepting messages, so that load balancers notice it is not ready
+    /// How long to keep accepting messages after reporting not ready, so that load balancers
+    /// have time to react
     #[arg(long, value_name = "TIME", default_value = "2s")]
     notice: String,
     /// How long to wait for the drain to finish

@@ -21,9 +21,9 @@ use crate::config::Settings;
 pub(crate) enum Dead {
     /// List dead-lettered messages and undelivered replies
     List(CallArgs),
-    /// Process a message again, or resend a reply
+    /// Retry a dead-lettered message, or resend an undelivered reply
     Retry(DeadArgs),
-    /// Discard a message or reply permanently
+    /// Permanently discard a dead-lettered message or an undelivered reply
     Drop(DeadArgs),
 }
 
@@ -204,7 +204,7 @@ pub(crate) struct CanStopArgs {
     /// Id or name of the node [default: the node at --cluster]
     #[arg(value_name = "NODE")]
     node: Option<String>,
-    /// Keep checking for this long until the node can be stopped
+    /// How long to wait for the node to become safe to stop
     #[arg(long, value_name = "TIME")]
     wait: Option<String>,
     #[command(flatten)]

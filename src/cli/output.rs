@@ -14,7 +14,7 @@ pub(crate) fn call(work: impl Future<Output = Result<String, Failure>>) -> Resul
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::Other(format!("cannot start a runtime: {error}")))?;
+        .map_err(|error| Failure::Other(format!("cannot start the async runtime: {error}")))?;
     say(runtime.block_on(work)?.trim_end());
     Ok(())
 }

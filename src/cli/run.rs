@@ -70,7 +70,7 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     crate::memory::give_back(&mut builder);
     let runtime = builder.enable_all().build();
-    runtime.map_err(|error| Failure::Other(format!("cannot start a runtime: {error}")))
+    runtime.map_err(|error| Failure::Other(format!("cannot start the async runtime: {error}")))
 }
 
 /// The listeners, bound before anything else: a port that is taken is the commonest mistake.
@@ -174,9 +174,9 @@ fn bind(settings: &Settings) -> Result<Ports, Failure> {
 
 /// The address and port a listener got.
 fn local(listener: &TcpListener) -> Result<(String, u16), Failure> {
-    let address = listener
-        .local_addr()
-        .map_err(|error| Failure::Other(format!("cannot read a listener's address: {error}")))?;
+    let address = listener.local_addr().map_err(|error| {
+        Failure::Other(format!("cannot determine a listener's local address: {error}"))
+    })?;
     Ok((address.to_string(), address.port()))
 }
 

@@ -72,7 +72,7 @@ pub(super) fn status_lines(json: &Value) -> String {
         impaired.filter_map(|one| Some(format!("warning: {}\n", one["message"].as_str()?))),
     );
     if json["can_commit"] == false && json["leader"].is_u64() {
-        text += "warning: the cluster cannot commit\n";
+        text += "warning: the cluster cannot commit writes\n";
     }
     text
 }

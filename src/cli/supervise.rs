@@ -45,8 +45,8 @@ pub(crate) fn supervise(
         hang_kill: settings.hang_kill,
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime =
-        runtime.map_err(|error| Failure::Other(format!("cannot start a runtime: {error}")))?;
+    let runtime = runtime
+        .map_err(|error| Failure::Other(format!("cannot start the async runtime: {error}")))?;
     runtime.block_on(watch_over(options, own_name))
 }
 

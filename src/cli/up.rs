@@ -89,8 +89,8 @@ pub(crate) fn up(
         hang_kill: settings.hang_kill,
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime =
-        runtime.map_err(|error| Failure::Other(format!("cannot start a runtime: {error}")))?;
+    let runtime = runtime
+        .map_err(|error| Failure::Other(format!("cannot start the async runtime: {error}")))?;
     let banner = || banner(settings, own, &forwarded);
     runtime.block_on(watch_over(settings, &plans, &clients, options, &own.name, banner))
 }
@@ -344,7 +344,10 @@ async fn missing(plans: &[Plan], clients: &[Client]) -> Option<String> {
         let voters = status.nodes.iter().filter(|node| node.role != Role::Learner).count();
         let wanted = voters_of(plans.len());
         if voters < wanted {
-            return Some(format!("{voters} of {wanted} voters, according to {}", plan.name));
+            return Some(format!(
+                "only {voters} of {wanted} nodes are voters, according to {}",
+                plan.name
+            ));
         }
     }
     None
@@ -387,12 +390,13 @@ pub(crate) fn describe(event: &Event, order: Order) -> Option<String> {
         }
         Event::Unreported { name, why } => {
             format!(
-                "{name} | could not report its exit, so failover waits for its lease to expire: {why}"
+                "{name} | could not report its exit to the cluster, so failover waits for its \
+                 lease to expire: {why}"
             )
         }
         Event::Stranger { name, pid, child } => format!(
-            "{name} | death reports are off: the bot runs as process {pid}, but the supervised \
-             process is {child}; if a shell script starts the bot, use `exec`"
+            "{name} | fast failover after a crash is disabled: the bot runs as process {pid}, \
+             but the supervised process is {child}; if a shell script starts the bot, use `exec`"
         ),
         Event::Hangs { name, why } => format!("{name} is hung ({why}); killing it"),
         Event::Failed { name, why } => format!("{name} | {why}"),

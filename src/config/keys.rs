@@ -96,8 +96,8 @@ pub const KEYS: &[Key] = &[
     key(
         "tls_cert",
         "derived from the secret",
-        "Certificate file, if you use your own certificate authority (CA). Set it together with \
-         `tls_key` and `tls_ca`.",
+        "TLS certificate of this node, if you use your own certificate authority (CA). Set it \
+         together with `tls_key` and `tls_ca`.",
     ),
     key(
         "tls_key",
@@ -121,8 +121,8 @@ pub const KEYS: &[Key] = &[
     key(
         "turn_wait",
         "2m",
-        "How long a message waits for its chat's turn before an error is reported. Range: 100ms \
-         to 1d.",
+        "How long a message may wait for exclusive access to its chat before an error is \
+         reported. Range: 100ms to 1d.",
     ),
     key(
         "step_timeout",
@@ -137,14 +137,15 @@ pub const KEYS: &[Key] = &[
     key(
         "bootstrap",
         "false",
-        "Create a new single-node cluster. This applies only to the first start: a node that \
-         has data needs none of `bootstrap`, `join` and `bootstrap_expect`.",
+        "Create a new single-node cluster. This applies only to the first start: a node that has \
+         data does not need `bootstrap`, `join` or `bootstrap_expect`.",
     ),
-    key("join", "none", "Cluster address of any node of the cluster to join."),
+    key("join", "none", "Join an existing cluster through the member at this cluster address."),
     key(
         "bootstrap_expect",
         "none",
-        "Create a cluster once this many of the `peers` are running, or join their cluster. Range: 1 to 9.",
+        "Create a cluster once this many `peers` are running, or join it if it already exists. \
+         Range: 1 to 9.",
     ),
     key(
         "peers",
@@ -158,7 +159,7 @@ pub const KEYS: &[Key] = &[
         "supervise",
         "true",
         "Report the exit of a supervised process to the cluster, so that its chats fail over \
-         immediately. Without these death reports, failover waits for the lease to expire.",
+         immediately. Without this report, failover waits for the lease to expire.",
     ),
     key(
         "hang_timeout",
@@ -175,9 +176,9 @@ pub const KEYS: &[Key] = &[
     key(
         "heartbeat_interval",
         "50ms",
-        "Time between Raft heartbeats. An election starts after 3 to 6 missed heartbeats, so \
-         use the same value on all nodes. In one rolling restart, change it by less than a \
-         factor of three. Range: 20ms to 5s.",
+        "Time between Raft heartbeats. An election starts after 3 to 6 missed heartbeats, so use \
+         the same value on all nodes. To change it by a factor of three or more, use several \
+         rolling restarts. Range: 20ms to 5s.",
     ),
     key(
         "demote_after",
@@ -210,13 +211,13 @@ pub const KEYS: &[Key] = &[
     key(
         "snapshot_every",
         "50000",
-        "Number of log entries that triggers a snapshot. The minimum is 50.",
+        "Take a snapshot after this many new Raft log entries. The minimum is 50.",
     ),
     key(
         "snapshot_every_bytes",
         "64MiB",
-        "Log size that triggers a snapshot. If a quarter of the last snapshot is larger, that \
-         size is used instead. With `off`, only `snapshot_every` applies.",
+        "Take a snapshot after the Raft log has grown by this much. The threshold is never less \
+         than a quarter of the last snapshot's size. With `off`, only `snapshot_every` applies.",
     ),
     key(
         "demo_webhook",
@@ -233,15 +234,15 @@ pub const KEYS: &[Key] = &[
     key(
         "webhook_replies",
         "open",
-        "Access to the reply list of a signed webhook: `off`, `open` or `signed`. With `open`, \
-         anyone can read it unless the webhook has a `token`. `signed` requires the token or a \
+        "Who may read a signed webhook's replies: `off`, `open` or `signed`. With `open`, anyone \
+         can read them unless the webhook has a `token`. `signed` requires the token or a \
          signature.",
     ),
     key(
         "witness",
         "false",
-        "Run as a witness, which stores data and votes but does not run the bot. Use one as the \
-         third node if the bot runs on two machines.",
+        "Run as a witness: a node that votes and stores data, but does not run the bot. Use one \
+         as the third node if the bot runs on two machines.",
     ),
     key(
         "shutdown_timeout",

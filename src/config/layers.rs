@@ -140,7 +140,7 @@ impl Layers {
         let Some((key, given)) = self.given(key)? else { return Ok(None) };
         let text = given.text.trim();
         let parsed = if is_quoted(text) {
-            Err("remove the quotes, which are part of the value".to_owned())
+            Err("remove the quotes, which are treated as part of the value".to_owned())
         } else {
             parse(text)
         };

@@ -227,7 +227,8 @@ fn beginning(layers: &Layers) -> Result<Beginning, Error> {
         }),
         (_, _, None, Some(_)) => Err(Error::Missing {
             key: "bootstrap_expect",
-            why: "`peers` has no effect without it; add --bootstrap-expect N, or use --join instead",
+            why: "`peers` has no effect without `bootstrap_expect`; add --bootstrap-expect N, or \
+                 use --join instead",
         }),
         (_, _, None, None) => Ok(Beginning::Member),
     }

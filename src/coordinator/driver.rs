@@ -73,8 +73,8 @@ pub(crate) async fn run(shared: Arc<CoordinatorState>) {
     if shared.lease < LEASE_SHORT {
         tracing::warn!(
             lease = ?shared.lease,
-            "this lease can expire during a leader election or under load, which makes the \
-                 replica lose its turns; use a lease of at least 3 s"
+            "the configured lease is so short that it can expire during a leader election or \
+             under load, which makes the replica lose its turns; use a lease of at least 3 s"
         );
     }
     let mut namesakes = Namesakes::default();

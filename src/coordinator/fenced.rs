@@ -54,7 +54,8 @@ pub(crate) async fn admit(
         Ok(Reply::Full(limit)) if alone => Ok(vec![Admission::Full(limit)]),
         Ok(Reply::Full(limit) | Reply::Refused(Refusal::Full { limit, .. })) => Err(full(limit)),
         Ok(other) => {
-            let why = format!("unexpected response to an admission: {other:?}");
+            let why =
+                format!("unexpected response from the cluster when queueing a message: {other:?}");
             Err(CoordinationError::OutcomeUnknown { why })
         }
         Err(ExecuteError::NotExecuted(Unavailable::Overloaded { waiting })) => {

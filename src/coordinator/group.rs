@@ -210,7 +210,9 @@ impl Coordinator for GroupCoordinator {
                     return Err(CoordinationError::Overloaded { why });
                 }
                 Ok(other) => {
-                    let why = format!("unexpected response to an admission: {other:?}");
+                    let why = format!(
+                        "unexpected response from the cluster when queueing a message: {other:?}"
+                    );
                     return Err(CoordinationError::OutcomeUnknown { why });
                 }
                 Err(ExecuteError::NotExecuted(Unavailable::Overloaded { waiting })) => {
@@ -270,7 +272,7 @@ impl Coordinator for GroupCoordinator {
                     // until it is a dead letter.
                     tracing::error!(
                         name = %queue.name, %fault,
-                        "a stored message has an invalid chat key; it will become a dead letter"
+                        "a stored message has an invalid chat key; it will be dead-lettered"
                     );
                     drop(Lead::new(queue.name.clone(), queue, ticket, grant, lease));
                 }

@@ -29,7 +29,7 @@ async fn tell(shared: &CoordinatorState, turn: &Turn, op: Op) -> Result<bool, Lo
             }
             Ok(reply) => return Ok(matches!(reply, Reply::Committed(_))),
             Err(fault) => {
-                tracing::debug!(key = %turn.key(), %fault, "request failed; retrying");
+                tracing::debug!(key = %turn.key(), %fault, "a request to the cluster failed; retrying");
                 shared.clock.sleep_until(shared.clock.now() + PAUSE).await;
             }
         }

@@ -262,7 +262,8 @@ impl CoordinatorState {
             Some(why) => (UnavailableCause::Timeout, why.to_string()),
             None => (
                 UnavailableCause::Timeout,
-                "the current holder is still working; increase turn_wait or reduce step_timeout"
+                "the current holder has not released it yet; increase turn_wait or reduce \
+                 step_timeout"
                     .to_owned(),
             ),
         };

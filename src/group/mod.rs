@@ -84,7 +84,7 @@ pub enum Unavailable {
 fn no_quorum(reachable: usize, voters: usize) -> String {
     let advice = match reachable * 2 > voters {
         true => "no leader has been elected yet, so retry shortly",
-        false => "start or reconnect the others",
+        false => "start or reconnect the other voters",
     };
     format!("{reachable} of {voters} voters are reachable; {advice}")
 }

@@ -143,8 +143,9 @@ impl Drains {
                 Ok(answer) if answer.drained || (answer.begins && answer.node_id < own) => {
                     let name = answer.name;
                     let why = format!(
-                        "{name} is already drained; restart it first, or cancel its drain with \
-                         `botmesh drain {name} --undo`"
+                        "{name} is already drained, and only one node can be drained at a time; \
+                         restart it first, or cancel its drain with `botmesh drain {name} \
+                         --undo`"
                     );
                     Err(Problem::new(StatusCode::CONFLICT, "another_is_drained", why))
                 }
@@ -181,7 +182,7 @@ impl Drains {
         let bot = self.operated.as_ref().and_then(|operated| operated.bot().ok());
         if let Some(draining) = bot.and_then(|asked| asked.bot.draining()) {
             if draining.takes_messages {
-                waits_for.push("load balancers to notice".to_owned());
+                waits_for.push("load balancers to notice that it is not ready".to_owned());
             }
             match draining.at_work {
                 0 => {}

@@ -96,7 +96,7 @@ pub enum ApiError {
     #[error("this ticket belongs to another session")]
     NotYours,
     /// Another owner holds the lock or leader lease.
-    #[error("already held by another owner; retry after it is released")]
+    #[error("the lock or lease is already held by another owner; retry after it is released")]
     Held {
         /// The session that holds the lease. Omitted for locks, because it would reveal the lock
         /// token.
@@ -120,7 +120,7 @@ pub enum ApiError {
         found: Option<Revision>,
     },
     /// The fencing token does not hold the chat's turn.
-    #[error("this fencing token does not hold the chat's turn; nothing was written")]
+    #[error("this fencing token does not belong to the chat's current turn; nothing was written")]
     StaleFence,
     /// The idempotency key was already used for a different request.
     #[error(

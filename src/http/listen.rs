@@ -140,7 +140,7 @@ pub async fn serve_with(
             tracing::warn!(
                 times,
                 max,
-                "rejected connections because all connection slots are busy"
+                "rejected connections because the connection limit was reached"
             );
         }
         let door = door.clone();

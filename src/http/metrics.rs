@@ -84,7 +84,7 @@ pub fn write_bot(text: &mut Text, bot: &Bot) {
     gauge("botmesh_replies_failing", "Replies that failed and are being retried", |one| {
         one.failing
     });
-    let help = "How long the oldest unsent reply has waited at this replica";
+    let help = "How long the oldest unsent reply has been waiting on this replica";
     gauge("botmesh_oldest_unsent_reply_seconds", help, |one| one.oldest.as_secs());
 }
 

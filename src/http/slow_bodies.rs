@@ -68,7 +68,10 @@ impl SlowBodies {
         }
         let times = self.state.lock().rejections.happened();
         if let Some(times) = times {
-            tracing::warn!(times, "rejected webhook requests whose bodies arrive too slowly");
+            tracing::warn!(
+                times,
+                "rejected webhook requests because their bodies arrived too slowly"
+            );
         }
     }
 

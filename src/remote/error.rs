@@ -44,7 +44,9 @@ impl ConnectError {
 #[non_exhaustive]
 pub enum RemoteError {
     /// No address was given.
-    #[error("no address was given; list each node's cluster listener, such as `10.0.0.1:9101`")]
+    #[error(
+        "no cluster address was given; list each node's cluster listener, such as `10.0.0.1:9101`"
+    )]
     NoAddress,
     /// An address is invalid.
     #[error("invalid cluster listener address `{address}`; use HOST:PORT, such as `10.0.0.1:9101`")]

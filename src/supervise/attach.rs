@@ -85,13 +85,13 @@ fn tie(parent: Option<String>, socket: Option<String>) -> Result<Option<Arc<Link
         Some(Ok(Ok(link))) => Ok(Some(Arc::new(link))),
         Some(Ok(Err(why))) => {
             tracing::warn!(
-                "death reports are off: {why}; start the bot with `exec` in its shell script, or \
-                 supervise the bot directly"
+                "fast failover after a crash is disabled: {why}; start the bot with `exec` in \
+                 its shell script, or supervise the bot directly"
             );
             Ok(None)
         }
         Some(Err(error)) if direct => {
-            tracing::warn!(%error, "death reports are off: the supervisor does not respond");
+            tracing::warn!(%error, "fast failover after a crash is disabled: the supervisor is not responding");
             Ok(None)
         }
         None if direct => Ok(None),

@@ -200,10 +200,15 @@ async fn talk(mut stream: UnixStream, answer: Answer, known: &Mutex<Acquaintance
             Ok(Said::Contacts(contacts)) => known.lock().contacts = Some(contacts),
             Ok(Said::Tls { mode, keys }) => match Tls::new(mode, keys) {
                 Ok(tls) => known.lock().tls = Some(tls),
-                Err(error) => tracing::warn!(%error, "death reports will be sent in plaintext"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to load the bot's TLS keys; the supervisor will report the bot's \
+                     exit to the cluster in plaintext")
+                }
             },
             // A newer program says more.
-            Err(error) => tracing::debug!(%error, "received an invalid message from a child"),
+            Err(error) => {
+                tracing::debug!(%error, "received an invalid message from a supervised process")
+            }
         }
     }
 }

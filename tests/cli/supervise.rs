@@ -285,7 +285,10 @@ async fn e6_supervise_reports_the_death_of_its_command_and_of_no_other_process()
     });
     wait_until("both sides to say so", || {
         let said = shell.said.lock().unwrap();
-        let off = said.iter().filter(|line| line.contains("death reports are off")).count();
+        let off = said
+            .iter()
+            .filter(|line| line.contains("fast failover after a crash is disabled"))
+            .count();
         (off >= 2).then_some(())
     });
     let [pid] = children(shell.child.id())[..] else { panic!("supervise has one child") };

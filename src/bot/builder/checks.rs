@@ -46,7 +46,7 @@ impl BotBuilder {
             ("rate_limit_message", access.and_then(|access| access.on_limit.as_ref())),
         ] {
             if let Some(Err(error)) = content.map(|content| fit(content, platform)) {
-                tracing::warn!(setting, %error, "a configured message cannot be sent; change the message in the named setting");
+                tracing::warn!(setting, %error, "the message configured in this setting cannot be sent; change its content");
             }
         }
     }

@@ -225,7 +225,7 @@ impl BotInbox {
         }
         if self.services.drain.refuses(self.services.clock.now()) {
             return Err(unavailable(
-                "this replica is drained for shutdown; retry on another replica",
+                "this replica has been drained for shutdown; retry on another replica",
             ));
         }
         for message in messages {
@@ -277,7 +277,9 @@ impl BotInbox {
         let (answer, answered) = oneshot::channel();
         let intake = &self.services.intake.sender;
         intake.try_send(PendingDelivery { messages, answer }).map_err(|_| {
-            unavailable(format!("{WAITING_MAX} deliveries are already queued; retry later"))
+            unavailable(format!(
+                "the incoming message queue is full ({WAITING_MAX} deliveries); retry later"
+            ))
         })?;
         // The task drops an answer only where it ends: nothing of it was admitted then.
         answered.await.unwrap_or_else(|_| Err(unavailable("this replica is shutting down")))
@@ -515,9 +517,10 @@ fn delivered(services: &Services, admission: Admission) -> Result<Delivered, Del
             duplicate(services, same_body);
             Ok(Delivered { duplicate: true })
         }
-        Admission::Full(limit) => {
-            Err(unavailable(format!("the {limit:?} limit is reached; retry later")))
-        }
+        Admission::Full(limit) => Err(unavailable(format!(
+            "cannot accept the message: the cluster has reached its {limit:?} limit; retry \
+                 later"
+        ))),
     }
 }
 

@@ -168,7 +168,9 @@ async fn queue(services: &Services, message: Message) -> Result<(), DeliverError
         Begun::New(taking) => taking,
         Begun::Known { .. } => return Ok(()),
         Begun::Taking => {
-            return Err(unavailable("a duplicate of this report is still being stored".to_owned()));
+            return Err(unavailable(
+                "an identical delivery failure report is already being processed".to_owned(),
+            ));
         }
     };
     let ticket = services.coordinator.take_ticket(taking.chat()).await;

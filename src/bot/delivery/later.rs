@@ -167,8 +167,8 @@ impl Later {
             let mut known = known.lock();
             if known.rows.len() >= KEPT_MAX {
                 return Err(unavailable(format!(
-                    "{KEPT_MAX} messages are already deferred because their chat queues are \
-                         full"
+                    "cannot defer this message: its chat's queue is full, and the limit of \
+                     {KEPT_MAX} deferred messages has been reached"
                 )));
             }
             known.last += 1;

@@ -363,7 +363,7 @@ async fn send(
     match sent {
         Ok(_) => Sent::Yes,
         Err(SendError::OutcomeUnknown { why }) => {
-            tracing::debug!(room = %chat, id = %entry.id, %why, "reply may have been delivered");
+            tracing::debug!(room = %chat, id = %entry.id, %why, "send outcome is unknown; the reply may have been delivered");
             match unknown(services, chat, entry) {
                 OnUnknown::Drop => Sent::Yes,
                 // Whoever has the outbox next decides.

@@ -143,7 +143,7 @@ async fn under_lease(
         false => tokio::select! {
             biased;
             loaded = files::load(&*services.store, content) => loaded?,
-            () = lost(services, provider.id(), me) => return not_loaded("the lease ended"),
+            () = lost(services, provider.id(), me) => return not_loaded("this replica lost its lease"),
             () = services.reached(Phase::Cutting) => return not_loaded("the bot stopped"),
             () = services.clock.sleep_until(services.clock.now() + timeout) => {
                 return not_loaded("timed out");
@@ -152,7 +152,7 @@ async fn under_lease(
     };
     tokio::select! {
         biased;
-        () = lost(services, provider.id(), me) => unknown("the lease ended during the send".to_owned()),
+        () = lost(services, provider.id(), me) => unknown("this replica lost its lease while sending".to_owned()),
         sent = async {
             let said = (delivery, loaded.as_ref().unwrap_or(content));
             match program {

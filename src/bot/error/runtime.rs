@@ -64,7 +64,7 @@ pub enum RuntimeError {
         what: String,
     },
     /// A journaled message could not be decoded.
-    #[error("failed to decode message {id} in {chat}: {why}; it becomes a dead letter")]
+    #[error("failed to decode message {id} in {chat}: {why}; it will be dead-lettered")]
     Message {
         /// The chat key.
         chat: String,
@@ -75,8 +75,8 @@ pub enum RuntimeError {
     },
     /// A process exited during every attempt to handle a message.
     #[error(
-        "abandoning message {id} in {chat}: {times} processes exited while handling it; \
-         it becomes a dead letter"
+        "abandoning message {id} in {chat}: {times} processes exited while handling it; it will \
+         be dead-lettered"
     )]
     Interrupted {
         /// The chat key.

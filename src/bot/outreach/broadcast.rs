@@ -269,7 +269,7 @@ async fn post(
 }
 
 fn leave_out(chat: &ChatKey, key: &str, error: &PostError) {
-    tracing::error!(chat = %hidden(&chat.to_string()), key, %error, "broadcast skipped a chat");
+    tracing::error!(chat = %hidden(&chat.to_string()), key, %error, "broadcast skipped a chat because the message could not be posted to it");
 }
 
 /// Notes how far it is, in the name of the one that leads it.

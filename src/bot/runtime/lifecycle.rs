@@ -144,8 +144,8 @@ impl Lifecycle {
             blocks = tokio::time::timeout(CUT_WAIT, runtime.tasks.wait()).await.is_err();
             if blocks {
                 tracing::error!(
-                    "a handler, step or send is blocking its thread during shutdown; abandoning \
-                     its turn"
+                    "a handler, step or send is blocking its thread during shutdown; stopping \
+                     without waiting for it"
                 );
             }
         }
@@ -278,7 +278,9 @@ pub(crate) fn tell_of_failure(runtime: &Arc<Runtime>, chat: &str, ticket: Ticket
                     let error = RuntimeError::Send { chat: chat.to_string(), id, source };
                     return events.error(Some(chat.to_string()), error);
                 }
-                Err(error) => tracing::debug!(%chat, %error, "failed to post the failure message"),
+                Err(error) => {
+                    tracing::debug!(%chat, %error, "failed to send the error notice to the user")
+                }
             }
             let clock = &handle.services.clock;
             clock.sleep_until(clock.now() + back_off(attempt)).await;

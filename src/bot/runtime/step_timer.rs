@@ -78,7 +78,7 @@ impl StepTimer {
             let thread = std::thread::Builder::new().name("botmesh-watch".to_owned());
             if let Err(error) = thread.spawn(move || watch(&shared)) {
                 state.started = false;
-                tracing::error!(%error, "failed to start the step timeout thread; retrying later");
+                tracing::error!(%error, "failed to start the thread that enforces step timeouts; will retry");
             }
         } else if state.sleeps {
             state.sleeps = false;

@@ -64,7 +64,10 @@ async fn name_channel_owner(runtime: &Runtime, provider: &str, elected: bool) {
 async fn run_once(runtime: &Runtime, provider: &Arc<dyn Provider>, link: &Link) -> Closed {
     let (closed, why) = match provider.run(link.clone()).await {
         Ok(Closed::Asked) => return Closed::Asked,
-        Ok(Closed::Replaced) => (Closed::Replaced, "another session replaced this one".to_owned()),
+        Ok(Closed::Replaced) => (
+            Closed::Replaced,
+            "another connection to the same account replaced this one".to_owned(),
+        ),
         Ok(Closed::Unlinked) => {
             (Closed::Unlinked, "the account was unlinked; link it again".to_owned())
         }

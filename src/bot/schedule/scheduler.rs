@@ -116,7 +116,7 @@ async fn run(
             Driven::Waits | Driven::Aborted(_) => Outcome::Done,
         },
         () = runtime.clock.sleep_until(until.unwrap_or_else(BootInstant::never)) => {
-            failed("the run exceeded the limit set with Job::timeout".into())
+            failed("the job ran longer than the limit set with Job::timeout".into())
         }
     };
     // Before the tick it was lent.
@@ -300,7 +300,7 @@ impl Worker {
         let plan = scheduled.schedule.plan(due_ms, now_ms, scheduled.job.missed, attempt);
         let next = match plan {
             OccurrenceAction::Pass { next } => {
-                tracing::info!(job = %scheduled.job, due_ms, "skipping a missed job occurrence");
+                tracing::info!(job = %scheduled.job, due_ms, "skipping a scheduled job run that was missed");
                 return self.finish(due_ms, by, next).await;
             }
             OccurrenceAction::Run { next } => next,

@@ -115,7 +115,8 @@ impl TurnRun {
             if let Some(next) = others.into_iter().find(|other| !looked.by.contains(other)) {
                 self.note(&row, &looked).await?;
                 if coordinator.reassign(turn, next).await || turn.check().is_err() {
-                    tracing::debug!(chat = %self.scope.shown(), to = %next, "passed a message to a replica that may support its flow");
+                    tracing::debug!(chat = %self.scope.shown(), to = %next, "forwarded a message to another replica, which may be able to resume its \
+                         conversation");
                     return Ok(Given::Away);
                 }
                 looked.by.push(next); // It ended meanwhile.

@@ -97,7 +97,7 @@ impl TurnRun {
             return changed("this bot has no flow with that name");
         };
         if flow.plan.stackful {
-            return changed("the flow is now a single function without steps");
+            return changed("the flow was changed from named steps to a single function");
         }
         if checkpoint.ephemeral && *checkpoint.fingerprint != *flow.fingerprint {
             return changed("the flow's steps or state type changed");

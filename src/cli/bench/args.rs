@@ -42,10 +42,10 @@ pub(crate) struct OutputArgs {
 /// `bench failover`.
 #[derive(Debug, Args)]
 pub(crate) struct FailoverArgs {
-    /// Number of failovers
+    /// Number of failovers to measure
     #[arg(long, default_value_t = 60, value_name = "N")]
     pub(crate) runs: usize,
-    /// Which replica fails
+    /// Which replica to fail in each run
     #[arg(long, value_enum, default_value = "both")]
     pub(crate) kill: Kill,
     /// How the replica fails, and whether a supervisor reports it
@@ -115,13 +115,13 @@ pub(crate) struct TurnsArgs {
     /// Measure turns on an embedded node, and the phases of a commit [default: all three parts]
     #[arg(long)]
     pub(crate) turns: bool,
-    /// Measure turns from a remote client, over one connection and over the JSON API
+    /// Measure turns from a remote client, over both a persistent connection and the JSON API
     #[arg(long)]
     pub(crate) connection: bool,
-    /// Measure messages through a bot
+    /// Measure the message throughput and latency of a bot
     #[arg(long)]
     pub(crate) messages: bool,
-    /// Measure reply latency while 10,000 reminders are due; runs only if requested
+    /// Measure reply latency while 10,000 reminders are due (not run by default)
     #[arg(long)]
     pub(crate) reminders: bool,
     /// Duration of each measurement in seconds
@@ -134,7 +134,7 @@ pub(crate) struct TurnsArgs {
 /// `bench size`.
 #[derive(Debug, Args)]
 pub(crate) struct SizeArgs {
-    /// Number of chats; four nodes hold them in this machine's memory
+    /// Number of chats to create; each of four local nodes keeps a copy in memory
     #[arg(long, default_value_t = 100_000, value_name = "N")]
     pub(crate) chats: u32,
     /// Number of replies that each chat receives

@@ -67,7 +67,8 @@ impl Report {
     /// What went wrong, in words.
     pub(crate) fn fault(&self) -> Option<String> {
         let bad = self.checks != Checks::default();
-        let broken = bad.then(|| "a message was lost, duplicated or reordered".to_owned());
+        let broken =
+            bad.then(|| "at least one message was lost, duplicated or reordered".to_owned());
         self.failed.clone().or(broken)
     }
 

@@ -90,7 +90,8 @@ impl Used {
         let lines: String = codes.iter().flat_map(|code| [code.as_str(), "\n"]).collect();
         // The console is most needed when the disk is full, so the link still works.
         if let Err(error) = crate::raft::replace_file(&self.path, lines.as_bytes()) {
-            tracing::warn!(%error, "cannot record a used console link; it will work again after a restart");
+            tracing::warn!(%error, "failed to record that a console login link was used; the link could be reused \
+                 after a restart");
         }
         true
     }

@@ -123,7 +123,7 @@ impl<'a> Gateway<'a> {
             let provider = &self.discord.id;
             let wait = match self.outcome_of(end, &mut state).await {
                 End::Again(why, wait) => {
-                    tracing::info!(%provider, %why, "reconnecting to the gateway");
+                    tracing::info!(%provider, %why, "reconnecting to the Discord gateway");
                     wait
                 }
                 End::Lost(why) => {
@@ -234,7 +234,8 @@ impl<'a> Gateway<'a> {
         };
         let every = hello.pointer("/d/heartbeat_interval").and_then(Value::as_u64);
         let every = every.filter(|ms| (10..=600_000).contains(ms)).map(Duration::from_millis);
-        let every = every.ok_or_else(|| again("HELLO has no valid heartbeat interval"))?;
+        let every =
+            every.ok_or_else(|| again("the gateway's HELLO has no valid heartbeat interval"))?;
         Ok((socket, every))
     }
 
@@ -313,7 +314,7 @@ impl<'a> Gateway<'a> {
     ) -> Result<(), End> {
         // Nobody was heard where nobody listened.
         if !beat.answered && !beat.blocked {
-            return Err(again("a heartbeat was not acknowledged"));
+            return Err(again("the gateway did not acknowledge a heartbeat"));
         }
         socket.send(&heartbeat(state)).await?;
         beat.sent();
@@ -341,7 +342,7 @@ impl<'a> Gateway<'a> {
         state.pending.push_back(match begun {
             Some(session) => Dispatch::Ready(session),
             None if kind == "READY" && state.session.is_none() => {
-                return Err(again("READY contains no session"));
+                return Err(again("the gateway's READY event contains no session"));
             }
             None => Dispatch::Event { seq, kind, data },
         });
@@ -440,7 +441,7 @@ impl<'a> Gateway<'a> {
                 kept.map_err(|error| self.refused(error))?;
                 return self.address(&answer);
             };
-            tracing::info!(provider = %id, ?left, ?wait, "waiting for the IDENTIFY rate limit");
+            tracing::info!(provider = %id, ?left, ?wait, "waiting for Discord's IDENTIFY rate limit before starting a gateway session");
             tokio::time::sleep(wait.min(BUDGET_WAIT_MAX)).await;
         }
     }

@@ -288,8 +288,8 @@ impl Email {
         let Bound { most, within } = self.bound;
         let from = &said.message.chat.chat;
         let why = format!(
-            "{from} exceeded {most} emails within {within:?} or the daily limit; skipping this \
-             email as a likely mail loop (see Email::rate_limit)"
+            "{from} exceeded the limit of {most} emails within {within:?}, or the daily limit; \
+             skipping this email as a likely mail loop (see Email::rate_limit)"
         );
         BadItem { at, why }
     }

@@ -127,7 +127,8 @@ impl Reader<'_> {
             Some(old) => {
                 tracing::warn!(
                     provider = %self.email.id, was = old.validity, is = mailbox.validity,
-                    "the mailbox was rebuilt; scanning it for new emails"
+                    "the server reset the mailbox's UIDs (UIDVALIDITY changed); rescanning it \
+                     for new emails"
                 );
                 // A second time before the first was looked through: from where that began.
                 let floor = old.at_ms.saturating_sub(SLACK_MS);

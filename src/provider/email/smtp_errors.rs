@@ -59,7 +59,7 @@ pub(super) fn failed(error: &SmtpError, stage: Stage) -> SendError {
         Some(status) if stage == Stage::Sender && status != 555 => fix(bad_sender),
         Some(_) if has("5.7.60") || lower.contains("sendasdenied") => fix(bad_sender),
         // A recipient's full mailbox is 552, or is reported before the text.
-        Some(554) if is_text && has("5.2.2") => fix("free some space in the bot's own mailbox"),
+        Some(554) if is_text && has("5.2.2") => fix("free up space in the bot's mailbox"),
         Some(554)
             if is_text
                 && has("5.2.0")

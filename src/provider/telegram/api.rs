@@ -78,7 +78,7 @@ pub(crate) fn send_error(fault: BotApiError) -> SendError {
             SendError::RateLimited { retry_after: Duration::from_secs(1) }
         }
         BotApiError::Said { code: 404, said, .. } if said.contains("method not found") => {
-            let why = format!("{said}: the method of native content must be a Bot API method");
+            let why = format!("{said}: native content must name an existing Bot API method");
             SendError::Refused { why }
         }
         // The reply keeps its place.

@@ -117,8 +117,8 @@ impl Poller<'_> {
         match &fault {
             BotApiError::Said { code: 401 | 404, .. } => return Ok(None),
             BotApiError::Said { code: 409, said, .. } if said.contains("webhook") => {
-                let why = "this bot had a webhook, which polling has removed; any program that \
-                           relied on it no longer receives updates";
+                let why = "removed this bot's existing webhook in order to poll for updates; any \
+                     program that relied on it no longer receives updates";
                 let (at, why) = ("getUpdates".to_owned(), why.to_owned());
                 self.link.notice(&self.telegram.id, Notice::Bad(BadItem { at, why }));
                 let nothing = json!({ "drop_pending_updates": false });
@@ -174,7 +174,7 @@ impl Poller<'_> {
             Some(last) => last,
             None if updates.is_empty() => return Ok(cursor),
             None => {
-                let why = "no update has an update_id".to_owned();
+                let why = "the updates in the response have no update_id".to_owned();
                 return Err(DeliverError::Unavailable { why, retry_after: TROUBLE_WAIT_MAX });
             }
         };

@@ -79,8 +79,8 @@ impl Grant {
         if is_allowed {
             return Ok(());
         }
-        let message = "this request may not use this chat or participant: send the `chat` and the token of \
-                       one identity, and no `participant`";
+        let message = "access to this chat or participant is denied: send a visitor token with the `chat` \
+             that was issued with it, and omit `participant`";
         Err(ErrorBody::new("not_your_chat", message).at(403))
     }
 }
@@ -117,7 +117,7 @@ async fn create_key(store: &dyn Store) -> Result<Secret, WebhookResponse> {
         Err(error) => return Err(retry_later(error)),
     }
     let key = read_key(store).await.map_err(retry_later)?;
-    key.ok_or_else(|| retry_later("the signing key is not stored yet"))
+    key.ok_or_else(|| retry_later("the key that signs visitor tokens is not available yet"))
 }
 
 /// 244 random bits.

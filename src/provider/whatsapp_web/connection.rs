@@ -145,7 +145,8 @@ async fn may_connect(whatsapp: &WhatsAppWeb, storage: &Storage) -> Result<bool, 
                 provider = %whatsapp.id,
                 %why,
                 way_out,
-                "the device was unlinked; staying disconnected"
+                "the device was unlinked from WhatsApp; staying disconnected until it is linked \
+                 again"
             );
             return Ok(false);
         }
@@ -306,7 +307,7 @@ impl EventHandler for Ear {
                 self.tell(News::Over(Closed::Refused(why)));
             }
             Event::ClientOutdated(_) => {
-                let why = "WhatsApp no longer supports this client version; update it";
+                let why = "WhatsApp no longer supports this client version; upgrade Botmesh";
                 self.tell(News::Over(Closed::Refused(why)));
             }
             Event::ConnectFailure(failure) if !failure.reason.should_reconnect() => {

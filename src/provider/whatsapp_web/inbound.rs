@@ -68,7 +68,7 @@ impl InboundDurabilityHook for Intake {
         };
         tokio::select! {
             biased;
-            over = self.storage.over() => anyhow::bail!("the messages were not accepted: {over:?}"),
+            over = self.storage.over() => anyhow::bail!("the connection ended before the bot accepted the incoming messages: {over:?}"),
             taken = taking => {
                 if let Err(DeliverError::Deposed) = &taken {
                     self.storage.end(Over::Deposed);

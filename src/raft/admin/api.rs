@@ -422,7 +422,8 @@ async fn snapshot(State(inner): State<Arc<NodeState>>) -> Result<Json<SnapshotAn
             return Ok(Json(SnapshotAnswer { node_id: member.id(), index, bytes }));
         }
         if now - began > SNAPSHOT_WITHIN {
-            let why = "the snapshot is still being written; check the node's log for errors";
+            let why =
+                "timed out waiting for the snapshot to be written; check the node's log for errors";
             return Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "not_written", why).later(1000));
         }
         if asked.is_none_or(|asked| now - asked > SNAPSHOT_AGAIN) {

@@ -45,7 +45,7 @@ async fn declare_predecessors(inner: Arc<NodeState>, member: Arc<Member>) {
             tracing::debug!(
                 %process,
                 %error,
-                "the report of an exited process is not committed yet"
+                "failed to report the exit of this node's previous process; retrying"
             );
             tokio::time::sleep(AGAIN).await;
         }

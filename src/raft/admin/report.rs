@@ -67,7 +67,7 @@ impl NodeState {
         let verdict = member.peers.conditions.verdict().filter(|verdict| !verdict.can_commit)?;
         let known = tolerance::known(&member)?;
         let reasons = tolerance::reasons(&member, &known.gone, &verdict.impaired);
-        Some(format!("the cluster cannot commit: {}", reasons.join(", ")))
+        Some(format!("the cluster cannot commit writes: {}", reasons.join(", ")))
     }
 
     /// Explains why this process has not fetched the stored files yet. Once it has, this stays `None`.

@@ -140,7 +140,7 @@ impl Status {
             .collect();
         let majority = voters.len() / 2 + 1;
         if self.nodes.len() == 1 {
-            return Err("it is the only node, so no other node could serve requests".to_owned());
+            return Err("it is the only node, so the cluster would become unavailable".to_owned());
         }
         if voters.iter().all(|node| node.id != id) || left.len() >= majority {
             return Ok(());

@@ -31,8 +31,8 @@ fn counter_floor(machine: &Machine) -> u64 {
     let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
     if now_ms < machine.now_ms() {
         tracing::warn!(
-            "this machine's clock is {} ms behind the time in the restored data; if the data was \
-             restored before, fencing tokens may be issued twice",
+            "this machine's clock is {} ms behind the time in the restored data; if this data \
+             has been restored before, fencing tokens may be issued twice",
             machine.now_ms() - now_ms
         );
     }

@@ -68,7 +68,7 @@ impl<'a> Fetcher<'a> {
         if self.member.disk.fits(bytes) {
             return Ok(());
         }
-        Err(BlobError::new("this node does not have enough disk space; free some disk space"))
+        Err(BlobError::new("this node does not have enough disk space for the file; free up space"))
     }
 
     /// Stores a downloaded file.

@@ -93,8 +93,11 @@ impl Blobs for Node {
                 Some((peer, Ok(()))) => _ = have.insert(peer),
                 Some((_, Err(error))) => why = error.why,
                 None => {
-                    let why =
-                        format!("the file was stored on too few nodes ({}): {why}", have.len());
+                    let why = format!(
+                        "failed to store the file: it reached too few nodes ({}) for a majority: \
+                         {why}",
+                        have.len()
+                    );
                     return Err(BlobError::new(why));
                 }
             }

@@ -35,7 +35,7 @@ pub(crate) async fn tend(member: Arc<Member>, told: Limits) {
             {
                 tracing::warn!(
                     %error,
-                    "this node's configured limits have not been applied to the cluster yet"
+                    "failed to apply this node's configured limits to the cluster; will retry"
                 );
             }
         } else if member.command_level() >= command.level() {

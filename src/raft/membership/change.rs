@@ -100,7 +100,7 @@ pub(crate) enum MembershipError {
     },
     /// Only a dead node is replaced.
     #[error(
-        "cannot replace node {id} because it is reachable or was a moment ago; stop it \
+        "cannot replace node {id} because it is reachable or was reachable recently; stop it \
          permanently first, or remove it with `botmesh leave {id}`"
     )]
     Alive {
@@ -126,7 +126,7 @@ pub(crate) enum MembershipError {
         id: NodeId,
     },
     /// The new node lacks stored files that it can still fetch.
-    #[error("node {id} {shortfall}; retry when it has fetched them")]
+    #[error("node {id} {shortfall}; retry when it has all stored files")]
     FetchingFiles {
         /// The new node.
         id: NodeId,

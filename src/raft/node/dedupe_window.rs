@@ -24,9 +24,9 @@ pub(crate) async fn watch(member: Arc<Member>) {
         warned = Some((now, window_ms));
         let show = |ms: u64| humantime::format_duration(Duration::from_secs(ms / 1_000));
         tracing::warn!(
-            "the deduplication window has shrunk from {} to {} because the limit of {} message ids \
-             is reached, so a message that is redelivered later is handled again; raise dedupe_ids \
-             (about 50 bytes of memory each) or lower dedupe_window",
+            "the deduplication window has shrunk from {} to {} because the limit of {} message \
+             ids has been reached, so a message redelivered after that time will be handled \
+             twice; raise dedupe_ids (about 50 bytes of memory each) or lower dedupe_window",
             show(limits.dedupe_ms),
             show(window_ms),
             limits.dedupe_ids_max

@@ -122,7 +122,7 @@ impl DiskSpace {
             tracing::error!(
                 free, needed = self.enough(), dir = %self.root.display(),
                 "the disk is nearly full, so this node rejects log entries and gives up \
-                 leadership; free some disk space and it resumes automatically"
+                 leadership; it resumes automatically once you free some disk space"
             );
         } else if was_short && !is_short {
             tracing::info!(
@@ -217,8 +217,8 @@ impl DiskSpace {
         let free = self.short.load(Ordering::Acquire);
         (free != u64::MAX).then(|| Unavailable::NotServing {
             why: format!(
-                "the disk is nearly full: {} MiB free at {}, {} MiB required; free some disk \
-                 space and the node resumes automatically",
+                "the disk is nearly full: {} MiB free at {}, {} MiB required; the node resumes \
+                 automatically once you free some disk space",
                 free >> 20,
                 self.root.display(),
                 self.enough() >> 20

@@ -46,8 +46,8 @@ impl Origin {
         let recorded = load(&path, Kind::Origin).unwrap_or_else(|error| {
             tracing::warn!(
                 %error,
-                "failed to read the address at which this data directory was last used; the other \
-                 nodes will be queried instead"
+                "failed to read the address at which this data directory was last used; querying \
+                 the other nodes to check whether the directory is a copy"
             );
             None
         });

@@ -132,7 +132,8 @@ fn finish_recovery(root: &Path) -> io::Result<Option<PathBuf>> {
     }
     // The files stay in place for the new cluster, which does not depend on these links.
     if let Err(error) = ignore_absent(link_tree(&root.join(BLOBS), &old.join(BLOBS))) {
-        tracing::warn!(%error, "the copy of the old data directory does not include the stored files");
+        tracing::warn!(%error, "failed to link the stored files into the copy of the old data directory; the new \
+             cluster is not affected");
     }
     give_to_owner(root, &old)?;
     let mut before = root.join(BEFORE);

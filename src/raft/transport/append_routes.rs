@@ -140,7 +140,7 @@ async fn serve(
     loop {
         let frame = tokio::select! {
             biased;
-            () = &mut revoked => return Ok("its secret is no longer accepted"),
+            () = &mut revoked => return Ok("the peer's cluster secret is no longer accepted"),
             frame = tokio::time::timeout(SILENT_MAX, connection.read()) => frame,
         };
         let Ok(frame) = frame else {

@@ -491,7 +491,7 @@ impl Peers {
         }
         let answered = tokio::time::timeout(within, self.answered(&header)).await;
         let answered = answered
-            .map_err(|_| broken("timed out recording the peer's boot on disk".to_owned()))?;
+            .map_err(|_| broken("timed out writing the peer's boot number to disk".to_owned()))?;
         answered.map_err(|refusal| broken(refusal.to_string()))?;
         self.levels.heard(header.from, header.nonce, said);
         self.clocks.heard(&header, clock);

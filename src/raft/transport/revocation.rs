@@ -51,5 +51,7 @@ pub(crate) async fn serve_until_revoked(secret: &Secret, request: Request, next:
 }
 
 fn revoked_error() -> Result<Bytes, axum::Error> {
-    Err(axum::Error::new(io::Error::other("the cluster secret of this request was revoked")))
+    Err(axum::Error::new(io::Error::other(
+        "the cluster secret used for this request has been revoked",
+    )))
 }

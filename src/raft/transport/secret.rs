@@ -34,7 +34,7 @@ pub enum SecretError {
         source: std::io::Error,
     },
     /// The secret is too short or too long.
-    #[error("the cluster secret has {bytes} bytes; use {BYTES_MIN} to {BYTES_MAX}")]
+    #[error("the cluster secret has {bytes} bytes; use {BYTES_MIN} to {BYTES_MAX} bytes")]
     Length {
         /// The length of the secret in bytes.
         bytes: usize,

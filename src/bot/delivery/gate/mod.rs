@@ -314,7 +314,8 @@ pub(crate) async fn pass(
             Ok(permit) => return Ok(permit),
             Err(Blocked::Queued) => {}
             Err(Blocked::Closed(_)) => {
-                let why = "the platform rejects this account; see the earlier error for the cause";
+                let why = "the platform is rejecting requests from this account; see the earlier error \
+                     for the cause";
                 return Err(SendError::Misconfigured { why: why.to_owned() });
             }
         }

@@ -65,7 +65,7 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &SizeArgs) -> Result<Re
 
     let (bot, room) = start_bot(&cluster, args, replies).await?;
     let filling = fill(&bot, &room, 0..chats, replies);
-    report.add("fill", "s", timed("filling the chats", filling).await?);
+    report.add("fill", "s", timed("creating the chats", filling).await?);
     with_progress(|| "writing the state to disk".to_owned(), cluster.saved()).await;
     report.add("rss_with_bot", "MiB", vec![process::resident_mib(std::process::id())?]);
     report.add("conversations_in_memory", "1", vec![bot.chats_in_memory() as f64]);
@@ -96,7 +96,8 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &SizeArgs) -> Result<Re
     // Compare with `rss_filled`: these chats add twice as many replies as there were chats.
     let (bot, room) = start_bot(&cluster, args, MANY_REPLIES).await?;
     let long_chats = chats..chats.saturating_add(chats.div_ceil(100));
-    timed("filling the long chats", fill(&bot, &room, long_chats, MANY_REPLIES)).await?;
+    timed("creating chats with long histories", fill(&bot, &room, long_chats, MANY_REPLIES))
+        .await?;
     with_progress(|| "writing the state to disk".to_owned(), cluster.saved()).await;
     bot.stop().await?;
     idle(&cluster, "with_long_chats", &[], seconds, &mut report).await?;

@@ -110,7 +110,7 @@ impl Waits {
                     if bears && !said {
                         tracing::warn!(
                             %error,
-                            "the disk is full; a snapshot is waiting for free space"
+                            "the disk is full; the snapshot is postponed until space is available"
                         );
                         said = true;
                     }
