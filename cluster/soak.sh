@@ -3,7 +3,8 @@
 #
 #   cluster/soak.sh --minutes 60 [--seed 7] [--debug]
 #
-# The seed determines the order of the faults, and a failed run prints it. Faults that need root or
+# It first runs the simulation with 500 seeds, and the property tests with inputs from the seed.
+# The seed also determines the order of the faults, and a failed run prints it. Faults that need root or
 # libfaketime are listed and left out if the machine lacks them. The nodes are a release build, or
 # with `--debug` the build that the tests use. Writes only to the target directory.
 set -euo pipefail
@@ -24,6 +25,9 @@ while (($#)); do
   esac
 done
 [[ "$minutes" =~ ^[0-9]+([.][0-9]+)?$ && "$seed" =~ ^[0-9]+$ ]] || usage
+
+BOTMESH_SEEDS=500 cargo test --locked --test sim -- i3_
+PROPTEST_RNG_SEED="$seed" cargo test --locked --lib
 
 if ((release)); then
   cargo build --locked --release --package poisonous --example poisonous

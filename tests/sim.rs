@@ -22,8 +22,12 @@ use load::Bugs;
 use parking_lot::Mutex;
 use storm::{Kind, Plan, Run};
 
-/// Seeds of the sweep where nobody asks for more: six to seven minutes of processor time, on every core.
-const SEEDS: u64 = 500;
+/// The default number of seeds, which take about two minutes of CPU time. `cluster/soak.sh` runs more.
+const SEEDS: u64 = 150;
+
+fn number(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().unwrap())
+}
 
 #[test]
 fn i3_an_order_survives_whatever_crashes() {
@@ -228,7 +232,6 @@ impl Sweep {
 
 #[test]
 fn i3_a_sweep_over_many_seeds_finds_nothing_and_misses_no_fault() {
-    let number = |name| std::env::var(name).ok().map(|text: String| text.parse::<u64>().unwrap());
     let seeds = match number("BOTMESH_SEED") {
         Some(seed) => seed..seed + 1,
         None => 1..number("BOTMESH_SEEDS").unwrap_or(SEEDS) + 1,
@@ -347,7 +350,7 @@ fn museum_a_simulated_leader_whose_clock_is_far_too_fast_is_caught() {
 /// The counterpart of the two before: as far apart as the margin of a lease allows.
 #[test]
 fn i3_clocks_as_wrong_as_a_lease_bears_break_nothing() {
-    for seed in 1..=SEEDS_PLANTED {
+    for seed in 1..=number("BOTMESH_SEEDS").unwrap_or(SEEDS).div_ceil(8) {
         let run = run(clocks(seed, storm::DRIFT_PPM, -storm::DRIFT_PPM), &cut_off());
         let faults = run.map_or_else(|panic| vec![panic], |run| run.faults);
         assert_eq!(faults, Vec::<String>::new(), "seed {seed}");
