@@ -25,15 +25,27 @@ const SECOND: Duration = Duration::from_secs(1);
 const TARGET: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(super) struct PausedClock(pub(super) Instant);
+pub(super) struct PausedClock(Instant, tokio::runtime::Handle);
+
+impl PausedClock {
+    pub(super) fn start() -> Self {
+        Self(Instant::now(), tokio::runtime::Handle::current())
+    }
+
+    fn elapsed(&self) -> Duration {
+        // Outside the runtime, tokio returns the real time, and the step timeout's thread would see expired leases.
+        let _runtime = self.1.enter();
+        self.0.elapsed()
+    }
+}
 
 impl Clock for PausedClock {
     fn now(&self) -> BootInstant {
-        BootInstant::from_boot(self.0.elapsed())
+        BootInstant::from_boot(self.elapsed())
     }
 
     fn wall_ms(&self) -> u64 {
-        1_767_225_600_000 + self.0.elapsed().as_millis() as u64
+        1_767_225_600_000 + self.elapsed().as_millis() as u64
     }
 
     fn sleep_until(&self, at: BootInstant) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
@@ -124,7 +136,7 @@ struct Rig {
 impl Rig {
     fn new(latency: Duration, pace: impl Fn(&ChatKey) -> Pace + Send + Sync + 'static) -> Self {
         let platform = Recorder { pace: Box::new(pace), latency, sent: Mutex::default() };
-        Self { hub: MemoryHub::with_clock(PausedClock(Instant::now())), platform: platform.into() }
+        Self { hub: MemoryHub::with_clock(PausedClock::start()), platform: platform.into() }
     }
 
     /// Uses the limits that a real provider declares.

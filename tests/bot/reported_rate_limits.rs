@@ -108,7 +108,7 @@ impl Rig {
             rejected: Mutex::default(),
             accepted: Mutex::default(),
         });
-        let hub = MemoryHub::with_clock(PausedClock(Instant::now()));
+        let hub = MemoryHub::with_clock(PausedClock::start());
         Self { bot: super::discord::start(&hub, platform.clone(), routes).await.bot, platform }
     }
 
