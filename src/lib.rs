@@ -217,6 +217,8 @@ mod manual {
     mod attachments {}
     #[doc = include_str!("../docs/guide/conversations.md")]
     mod conversations {}
+    #[doc = include_str!("../docs/guide/durable-steps.md")]
+    mod durable_steps {}
     #[doc = include_str!("../docs/guide/embedding.md")]
     mod embedding {}
     #[doc = include_str!("../docs/guide/errors.md")]

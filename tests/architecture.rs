@@ -5,6 +5,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
+#[path = "architecture/bot_layers.rs"]
+mod bot_layers;
 #[path = "architecture/circles.rs"]
 mod circles;
 #[path = "architecture/row_kinds.rs"]
@@ -183,8 +185,8 @@ fn layers_import_only_what_the_table_allows() {
 /// Who wants to read one of these files has to read all of them.
 const CIRCLE_MAX: usize = 3;
 
-#[test]
-fn files_need_each_other_in_no_large_circle() {
+/// Returns each file of the library as its path below `src` and its code.
+fn library() -> Vec<(String, String)> {
     let mut read = Vec::new();
     for (path, text) in sources(&root().join("src")) {
         let below = path.strip_prefix("src").unwrap().to_str().unwrap().to_owned();
@@ -194,6 +196,12 @@ fn files_need_each_other_in_no_large_circle() {
             read.push((below, code));
         }
     }
+    read
+}
+
+#[test]
+fn files_need_each_other_in_no_large_circle() {
+    let read = library();
     let sources = read.iter().map(|(path, code)| (&**path, &**code));
     let circles = circles::Imports::read(sources).circles();
     let large: Vec<_> = circles.into_iter().filter(|circle| circle.len() > CIRCLE_MAX).collect();
@@ -263,9 +271,11 @@ fn anchors(page: &str, begin: &str) -> BTreeSet<String> {
     ids.filter_map(|id| id.strip_prefix(begin)).map(str::to_owned).collect()
 }
 
-/// Whether this is a letter and a number, as ids of guarantees and cases are.
+/// Whether this is a letter, or `d` and a letter, followed by a number: the id of a guarantee or case.
 fn is_id(part: &str) -> bool {
-    let number = part.strip_prefix(|c: char| c.is_ascii_lowercase());
+    let letter = |c: char| c.is_ascii_lowercase();
+    let durable = part.strip_prefix('d').and_then(|rest| rest.strip_prefix(letter));
+    let number = durable.or_else(|| part.strip_prefix(letter));
     number.is_some_and(|n| !n.is_empty() && n.bytes().all(|byte| byte.is_ascii_digit()))
 }
 

@@ -20,8 +20,6 @@ use super::conversation::flow::{AnyFlow, Flow};
 use super::conversation::flow_id::{FlowId, State};
 use super::conversation::script::Dialogue;
 use super::coordination::{Coordination, STOP_WITHIN};
-use super::delivery::intake::Intake;
-use super::delivery::send_state::Sender;
 use super::error::{BuildError, Fault, Result, RuntimeError};
 use super::events::Emitter;
 use super::handler::{AnyHandler, Cloned, Handler};
@@ -31,15 +29,16 @@ use super::options::{Durability, OnUnknown, ProviderSession};
 use super::people::access::{Access, Gate};
 use super::people::{Switches, history};
 use super::route::{Route, Routes};
-use super::runtime::drain::Drain;
-use super::runtime::interrupted::Apart;
-use super::runtime::live_chats::LiveChats;
-use super::runtime::services::Services;
-use super::runtime::services::{PAUSES_AT_ONCE_MAX, Phase, TURNS_AT_ONCE_MAX};
-use super::runtime::step_timer::StepTimer;
-use super::runtime::{RetryIf, Runtime};
 use super::schedule::job::Job;
 use super::schedule::tick::{AnyJobHandler, JobHandler, Tick};
+use super::services::drain::Drain;
+use super::services::intake::Intake;
+use super::services::live_chats::LiveChats;
+use super::services::send_state::Sender;
+use super::services::{PAUSES_AT_ONCE_MAX, Phase, Services, TURNS_AT_ONCE_MAX};
+use super::turn::interrupted::Apart;
+use super::turn::runtime::{RetryIf, Runtime};
+use super::turn::step_timer::StepTimer;
 use crate::content::Content;
 use crate::coordinator::{Coordinator, CoordinatorOptions, MemoryCoordinator, Pulse, Sticky};
 use crate::group::MemoryHub;
@@ -428,7 +427,6 @@ impl BotBuilder {
         };
         let runtime = Runtime {
             services: Arc::new(services),
-            jobs,
             routes,
             gate: self.access.map(Gate::new),
             hooks: self.hooks,
@@ -441,7 +439,7 @@ impl BotBuilder {
             watch: StepTimer::new(carriers.step_timeout),
             apart: Apart::default(),
         };
-        Ok(Bot::new(runtime, carriers.provider_session, carriers.provider_down))
+        Ok(Bot::new(runtime, jobs, carriers.provider_session, carriers.provider_down))
     }
 
     /// Who coordinates and who stores; `None` where a fault says why not.

@@ -6,12 +6,12 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 
+use super::admin::PeopleError;
 use super::conversation::flow_id::{Entering, FlowId, State};
 use super::error::{EnterError, ReplyError};
 use super::handle::{BotHandle, PostError};
-use super::people::admin::PeopleError;
 use super::people::history::PastMessage;
-use super::runtime::services::Services;
+use super::services::Services;
 use super::turn::scope::Scope;
 use super::user_state::{SharedState, UserState};
 use crate::content::{Content, Received};

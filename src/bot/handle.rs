@@ -11,7 +11,7 @@ use super::delivery::{files, record};
 use super::error::EnterError;
 use super::outreach::broadcast::{Broadcast, Progress};
 use super::outreach::{broadcast, reminders};
-use super::runtime::services::Services;
+use super::services::Services;
 use super::user_state::{Rows, SharedState};
 use crate::content::{Content, ContentError, fit};
 use crate::provider::DeliverError;

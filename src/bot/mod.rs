@@ -94,6 +94,7 @@
 //! idempotent, or pass [`Ctx::fence`] to the external system so that it can reject stale requests.
 
 pub(crate) mod activity;
+pub(crate) mod admin;
 pub(crate) mod answers;
 pub(crate) mod builder;
 pub(crate) mod calendar;
@@ -115,6 +116,7 @@ pub(crate) mod people;
 pub(crate) mod route;
 pub(crate) mod runtime;
 pub(crate) mod schedule;
+pub(crate) mod services;
 pub(crate) mod turn;
 pub(crate) mod user_state;
 
@@ -124,17 +126,19 @@ use std::time::Duration;
 
 use crate::provider::{Link, Webhook};
 use crate::store::Store;
-use runtime::Runtime;
 use runtime::lifecycle::Lifecycle;
+use schedule::Scheduled;
+use turn::runtime::Runtime;
 
 pub use activity::ActivitySlot;
+pub use admin::PeopleError;
+pub use admin::chat_status::{ChatStatus, ConversationStatus};
 pub use builder::BotBuilder;
 pub use context::Ctx;
 pub use conversation::{
     Ask, Convo, Dialogue, Flow, FlowId, Idle, Next, Script, State, Steps, Verify, Within,
 };
 pub use coordination::Coordination;
-pub use delivery::backlog::ReplyBacklog;
 pub use delivery::undelivered::Undelivered;
 pub use error::{
     BotError, BoxError, BuildError, ConvoError, EnterError, Fault, ReplyError, Result,
@@ -151,12 +155,11 @@ pub use metrics::Metric as Figure;
 pub use options::{Durability, OnUnknown, ProviderSession};
 pub use outreach::broadcast::{Broadcast, Progress};
 pub use people::access::Access;
-pub use people::admin::PeopleError;
-pub use people::chat_status::{ChatStatus, ConversationStatus};
 pub use people::history::{PastMessage, Speaker};
 pub use route::{Predicate, Route};
-pub use runtime::drain::Draining;
 pub use schedule::{Job, JobHandler, Missed, Tick};
+pub use services::backlog::ReplyBacklog;
+pub use services::drain::Draining;
 pub use user_state::{SharedState, UserState};
 
 /// A chat bot. Cheap to clone; all clones refer to the same bot.
@@ -181,8 +184,13 @@ impl Bot {
         BotBuilder::default()
     }
 
-    fn new(runtime: Runtime, session: ProviderSession, provider_down: Duration) -> Self {
-        Self { life: Arc::new(Lifecycle::new(runtime, session, provider_down)) }
+    fn new(
+        runtime: Runtime,
+        jobs: Vec<Arc<Scheduled>>,
+        session: ProviderSession,
+        provider_down: Duration,
+    ) -> Self {
+        Self { life: Arc::new(Lifecycle::new(runtime, jobs, session, provider_down)) }
     }
 
     /// Opens the replica's session and starts the providers and jobs.

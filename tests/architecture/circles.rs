@@ -79,17 +79,21 @@ impl Imports {
         }
     }
 
-    /// Files that need each other, each group whole.
-    pub(crate) fn circles(&self) -> Vec<Vec<String>> {
-        let needs: BTreeMap<&Module, BTreeSet<Module>> = self
-            .files
+    /// Returns, for each file, the files that define what it imports.
+    pub(crate) fn needs(&self) -> BTreeMap<&Module, BTreeSet<Module>> {
+        self.files
             .iter()
             .map(|(own, file)| {
                 let found = file.needs.iter();
                 let found = found.filter_map(|path| self.defines(path, &mut BTreeSet::new()));
                 (own, found.filter(|other| other != own).collect())
             })
-            .collect();
+            .collect()
+    }
+
+    /// Files that need each other, each group whole.
+    pub(crate) fn circles(&self) -> Vec<Vec<String>> {
+        let needs = self.needs();
         let reaches = |from: &Module| {
             let (mut reached, mut todo) = (BTreeSet::new(), vec![from.clone()]);
             while let Some(next) = todo.pop() {

@@ -12,13 +12,12 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 use super::failures;
-use super::intake::{Begun, PendingDelivery, WAITING_MAX};
 use super::later::Later;
 use super::record::{OWN_KINDS, admit};
 use crate::bot::error::RuntimeError;
 use crate::bot::events::Event;
-use crate::bot::runtime::services::Phase;
-use crate::bot::runtime::services::Services;
+use crate::bot::services::intake::{Begun, PendingDelivery, WAITING_MAX};
+use crate::bot::services::{Phase, Services};
 use crate::clock::BootInstant;
 use crate::coordinator::error::CoordinationError;
 use crate::coordinator::{Admission, Admit, Lead};

@@ -5,7 +5,7 @@
 
 use super::tag_rows::TagRow;
 use super::tagged;
-use crate::bot::runtime::services::Services;
+use crate::bot::services::Services;
 use crate::content::{Change, Part, Platform};
 use crate::provider::{ContentBody, Delivery, Provider};
 use crate::store::OutboxEntry;

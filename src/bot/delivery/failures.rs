@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::intake::Begun;
-use super::recent::SentReply;
 use super::record;
 use super::tags::digest;
-use crate::bot::runtime::services::{Phase, Services};
+use crate::bot::services::intake::Begun;
+use crate::bot::services::recent::SentReply;
+use crate::bot::services::{Phase, Services};
 use crate::provider::{
     ContentBody, DeliverError, DeliveryFailure, Provider, Receipt, SendError, SentId,
 };

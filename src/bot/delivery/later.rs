@@ -19,7 +19,7 @@ use super::admission::{unavailable, waiting};
 use super::record;
 use crate::bot::error::RuntimeError;
 use crate::bot::people::rekey::moved_key;
-use crate::bot::runtime::services::{Phase, Services};
+use crate::bot::services::{Phase, Services};
 use crate::coordinator::{Admission, Admit, Lead};
 use crate::machine::reply::Limit;
 use crate::provider::DeliverError;

@@ -20,19 +20,19 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::backlog::{LATE, TrackedRoom};
 use super::drafts::Drafts;
 use super::failures::notify_conversation;
-use super::gate::{Blocked, Place};
 use super::priority;
 use super::send::{Tries, back_off, hand_over};
-use super::send_state::{RoomTask, Sender};
 use super::undelivered;
 use super::unsent::{self, Page};
 use crate::bot::error::{ReplyError, RuntimeError};
 use crate::bot::events::Event;
 use crate::bot::options::OnUnknown;
-use crate::bot::runtime::services::{Phase, Services};
+use crate::bot::services::backlog::{LATE, TrackedRoom};
+use crate::bot::services::gate::{Blocked, Place};
+use crate::bot::services::send_state::{RoomTask, Sender};
+use crate::bot::services::{Phase, Services};
 use crate::content::Content;
 use crate::provider::{Body, ContentBody, Delivery, Priority, Provider, SendError};
 use crate::store::OutboxEntry;

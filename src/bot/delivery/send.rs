@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{files, tagged};
-use crate::bot::runtime::services::{Phase, Services};
+use crate::bot::services::{Phase, Services};
 use crate::clock::{BootInstant, ended};
 use crate::content::{Content, Platform};
 use crate::provider::{ContentBody, Delivery, Provider, SendError, SendLease, SentId, Until};

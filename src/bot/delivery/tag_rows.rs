@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::send::back_off;
 use super::tags::row_of;
-use crate::bot::runtime::services::Services;
+use crate::bot::services::Services;
 use crate::store::row_kinds::note_member;
 use crate::store::{Authority, CommitError, Consistency, Expect, Feature, Op, RowKey, StoreError};
 use crate::types::ChatKey;

@@ -6,7 +6,7 @@
 
 use super::tag_rows::{Record, Shown, TagRow};
 use super::tags::digest;
-use crate::bot::runtime::services::Services;
+use crate::bot::services::Services;
 use crate::content::{Change, Content, Part};
 use crate::provider::{Delivery, Provider, SendError, SendLease, SentId};
 use crate::store::Feature;

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use super::send_state::Sender;
-use crate::bot::runtime::services::Services;
+use crate::bot::services::Services;
+use crate::bot::services::send_state::Sender;
 use crate::store::{OutboxEntry, Store, StoreError, UnsentReplies};
 use crate::types::Incarnation;
 

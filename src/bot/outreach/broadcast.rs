@@ -13,11 +13,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::bell;
-use super::recipients::{chats_of, clear_marker, is_placeholder};
 use crate::bot::delivery::record;
 use crate::bot::handle::{BotHandle, PostError, unread};
-use crate::bot::runtime::services::Phase;
+use crate::bot::people::bell;
+use crate::bot::people::recipients::{chats_of, clear_marker, is_placeholder};
+use crate::bot::services::Phase;
 use crate::content::Content;
 use crate::coordinator::Lead;
 use crate::store::row_kinds::BROADCASTS;

@@ -6,16 +6,10 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `bell` | wakes all replicas |
 //! | `reminders` | said once, at a time |
-//! | `reminder_rows` | stores a reminder under its key and chat |
-//! | `recipients` | renames or removes a chat in running broadcasts |
 //! | `broadcast` | said to many, at a pace, by one replica at a time |
 
-pub(crate) mod bell;
 pub(crate) mod broadcast;
-pub(crate) mod recipients;
-pub(crate) mod reminder_rows;
 pub(crate) mod reminders;
 
 use std::collections::HashSet;
@@ -25,7 +19,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::handle::BotHandle;
-use super::runtime::services::{Phase, Services};
+use super::people::bell;
+use super::services::{Phase, Services};
 
 /// The longest time without a look: a clock that was put right is followed.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);

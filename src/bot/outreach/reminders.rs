@@ -1,16 +1,16 @@
 //! Reminders: a content, a chat and a time, under a key of the caller's that is scoped to the chat.
 //!
-//! [`super::reminder_rows`] describes how they are stored.
+//! [`crate::bot::people::reminder_rows`] describes how they are stored.
 
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
-use super::reminder_rows::{
-    Pending, by_key, cancellation, creation, in_all_chats, pending, scoped_slot,
-};
 use crate::bot::delivery::record;
 use crate::bot::handle::{BotHandle, PostError, unread};
+use crate::bot::people::reminder_rows::{
+    Pending, by_key, cancellation, creation, in_all_chats, pending, scoped_slot,
+};
 use crate::content::Content;
 use crate::provider::DeliverError;
 use crate::store::row_kinds::REMINDERS;

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use crate::bot::outreach::recipients;
+use super::recipients;
 use crate::provider::{Provider, RowOwner, StoredRows};
 use crate::store::row_cursor::RowCursor;
 use crate::store::row_kinds::{Owner, PROVIDER_ROWS, RowKind};

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::chat_rows::{ChatData, Reach};
-use crate::bot::outreach::recipients;
+use super::recipients;
 use crate::provider::ReplyList;
 use crate::store::row_kinds::{ALL, Owner, RowKind};
 use crate::store::{DeadLetter, StoreError};

@@ -6,7 +6,7 @@
 use super::access::Listed;
 use super::batch::{Batch, retry_conflicts, ttl_left, unread};
 use super::chat_rows::{ChatData, Found, Reach};
-use crate::bot::outreach::{recipients, reminder_rows};
+use super::{recipients, reminder_rows};
 use crate::provider::{RowOwner, room};
 use crate::store::row_kinds::{
     ACCESS, ALL, DEAD_LETTERS, DEFERRED, Owner, RECIPIENTS, REMINDERS, RowKind,

@@ -6,23 +6,23 @@
 //! |---|---|
 //! | `access` | who may talk to the bot, and how much |
 //! | `history` | the last messages of a chat |
-//! | `chat_status` | how a chat stands, for operators |
-//! | `handoff` | starts and ends a human handoff |
 //! | `chat_rows` | finds a chat's rows of each kind |
 //! | `rekey`, `export`, `forget` | move, export and delete all of them |
 //! | `batch` | writes many rows in limited commits |
-//! | `admin` | what a [`BotHandle`](super::handle::BotHandle) does about people |
+//! | `reminder_rows` | stores a reminder under its key and chat |
+//! | `recipients` | renames or removes a chat in running broadcasts |
+//! | `bell` | wakes all replicas |
 
 pub(crate) mod access;
-pub(crate) mod admin;
 pub(crate) mod batch;
+pub(crate) mod bell;
 pub(crate) mod chat_rows;
-pub(crate) mod chat_status;
 mod export;
 mod forget;
-mod handoff;
 pub(crate) mod history;
+pub(crate) mod recipients;
 pub(crate) mod rekey;
+pub(crate) mod reminder_rows;
 
 /// What of this a bot has switched on.
 #[derive(Clone, Copy, Debug, Default)]

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::batch::{Batch, retry_conflicts, ttl_left, unread};
 use super::chat_rows::{ChatData, Reach, chat_in, includes, provider_row};
-use crate::bot::outreach::{recipients, reminder_rows};
+use super::{recipients, reminder_rows};
 use crate::provider::RowOwner;
 use crate::store::row_cursor::RowCursor;
 use crate::store::row_kinds::{ALL, MEMBERS, Owner, RowKind, TAGS};

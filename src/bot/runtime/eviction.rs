@@ -13,10 +13,10 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use super::Runtime;
-use super::live_chats::{REVIEW_STEP, Review};
-use super::services::Phase;
 use crate::bot::conversation::checkpoint;
+use crate::bot::services::Phase;
+use crate::bot::services::live_chats::{REVIEW_STEP, Review};
+use crate::bot::turn::runtime::Runtime;
 use crate::store::Consistency;
 
 /// Reviews chats until the bot closes.

@@ -8,25 +8,24 @@ use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use tokio::task::JoinHandle;
 
-use super::services::Phase;
+use super::eviction;
 use super::transports::{leading, providing};
-use super::{Runtime, eviction, turn_loop};
 use crate::bot::delivery::admission;
 use crate::bot::delivery::admission::BotInbox;
-use crate::bot::delivery::priority::OF_FAILURE;
-use crate::bot::delivery::send::back_off;
-use crate::bot::delivery::send_state::Sender;
-use crate::bot::error::{BotError, RuntimeError};
+use crate::bot::error::BotError;
 use crate::bot::events::Event;
-use crate::bot::handle::{BotHandle, PostError};
 use crate::bot::options::ProviderSession;
 use crate::bot::outreach;
-use crate::bot::schedule::scheduler;
+use crate::bot::schedule::{Scheduled, scheduler};
+use crate::bot::services::Phase;
+use crate::bot::services::send_state::Sender;
+use crate::bot::turn::failure_notice::tell_of_failure;
+use crate::bot::turn::runtime::Runtime;
+use crate::bot::turn::turn_loop;
 use crate::coordinator::error::CoordinatorEvent;
 use crate::provider::Link;
 use crate::store::StoreError;
 use crate::task;
-use crate::types::{ChatKey, TicketId};
 use crate::watch;
 
 /// What [`crate::bot::Bot`] holds.
@@ -35,6 +34,7 @@ pub(crate) struct Lifecycle {
     pub(crate) link: Link,
     pub(crate) provider_session: ProviderSession,
     pub(crate) provider_down: Duration,
+    jobs: Vec<Arc<Scheduled>>,
     started: AtomicBool,
     ready: watch::Sender<bool>,
     // Not among the bot's tasks: it goes on until the last of them has ended.
@@ -44,6 +44,7 @@ pub(crate) struct Lifecycle {
 impl Lifecycle {
     pub(crate) fn new(
         runtime: Runtime,
+        jobs: Vec<Arc<Scheduled>>,
         provider_session: ProviderSession,
         provider_down: Duration,
     ) -> Self {
@@ -63,7 +64,7 @@ impl Lifecycle {
         let started = AtomicBool::new(false);
         let ready = watch::channel(false).0;
         let listener = Mutex::default();
-        Self { runtime, link, provider_session, provider_down, started, ready, listener }
+        Self { runtime, link, provider_session, provider_down, jobs, started, ready, listener }
     }
 
     /// Resolves once the bot has its session and runs, whether it leads any provider or stands by.
@@ -115,7 +116,7 @@ impl Lifecycle {
                 self.runtime.tasks.spawn(providing(runtime, provider, self.link.clone()));
             }
         }
-        for job in &runtime.jobs {
+        for job in &self.jobs {
             let (shared, job) = (runtime.clone(), job.clone());
             match job.job.durable_id() {
                 Some(_) => runtime.tasks.spawn(scheduler::durable(shared, job)),
@@ -253,37 +254,4 @@ fn on_coordinator_event(runtime: &Arc<Runtime>, event: CoordinatorEvent) {
             runtime.events.emit(Event::DeadLetter { key: chat, ticket, id });
         }
     }
-}
-
-/// How often that is tried to be said.
-const TELL_TRIES_MAX: u32 = 5;
-
-/// Tells a user that their message was given up. Every replica learns of it and says so; under one id, it
-/// is said once. What is said of a failure itself is not told of when it fails.
-pub(crate) fn tell_of_failure(runtime: &Arc<Runtime>, chat: &str, ticket: TicketId, message: &str) {
-    let (content, chat) = (runtime.say_on_failure.clone(), chat.parse::<ChatKey>().ok());
-    let Some((content, chat)) = content.zip(chat).filter(|_| !message.starts_with(OF_FAILURE))
-    else {
-        return;
-    };
-    let (handle, id) =
-        (BotHandle { services: runtime.services.clone() }, format!("{OF_FAILURE}{ticket}"));
-    let events = runtime.events.clone();
-    runtime.tasks.spawn(async move {
-        for attempt in 0..TELL_TRIES_MAX {
-            match handle.post_as(id.clone(), &chat, content.clone()).await {
-                Ok(()) => return,
-                Err(PostError::Content(error)) => {
-                    let source = error.into();
-                    let error = RuntimeError::Send { chat: chat.to_string(), id, source };
-                    return events.error(Some(chat.to_string()), error);
-                }
-                Err(error) => {
-                    tracing::debug!(%chat, %error, "failed to send the error notice to the user")
-                }
-            }
-            let clock = &handle.services.clock;
-            clock.sleep_until(clock.now() + back_off(attempt)).await;
-        }
-    });
 }

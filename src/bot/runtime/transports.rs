@@ -5,12 +5,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Runtime;
-use super::services::{Phase, lead_of};
 use crate::bot::delivery::admission::BotInbox;
 use crate::bot::delivery::later::Later;
 use crate::bot::error::RuntimeError;
 use crate::bot::events::{Event, FollowReason};
+use crate::bot::services::{Phase, lead_of};
+use crate::bot::turn::runtime::Runtime;
 use crate::coordinator::error::LostReason;
 use crate::provider::{Closed, Link, Provider};
 use crate::store::{Authority, CommitError, Op};

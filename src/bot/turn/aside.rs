@@ -11,7 +11,7 @@ use crate::bot::delivery::record;
 use crate::bot::error::{EnterError, RuntimeError};
 use crate::bot::events::Event;
 use crate::bot::route::Routed;
-use crate::bot::runtime::live_chats::Held;
+use crate::bot::services::live_chats::Held;
 use crate::store::row_kinds::FIRST_CONTACTS;
 use crate::store::{Consistency, Expect, Op};
 

@@ -15,7 +15,7 @@ use crate::bot::conversation::core::{Core, Due, Given, Replay};
 use crate::bot::conversation::flow::AnyFlow;
 use crate::bot::conversation::flow_id::Entering;
 use crate::bot::error::{BoxError, ConvoError, RuntimeError};
-use crate::bot::runtime::live_chats::{Held, Live};
+use crate::bot::services::live_chats::{Held, Live};
 use crate::content::Content;
 
 /// A conversation under way, and the record of how far it is stored.

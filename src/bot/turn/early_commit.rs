@@ -14,13 +14,13 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::run_step::{Early, Flush, Wants};
+use super::runtime::Runtime;
 use super::scope::{Scope, Stored};
 use crate::bot::conversation::checkpoint;
 use crate::bot::conversation::checkpoint::{Checkpoint, Keeping, Stub, Writing};
 use crate::bot::conversation::core::{Core, MidStep};
 use crate::bot::conversation::flow::AnyFlow;
 use crate::bot::handover::{Fallback, Flows, TTL};
-use crate::bot::runtime::Runtime;
 use crate::coordinator::error::LostReason;
 use crate::store::{CommitError, Op};
 

@@ -15,10 +15,10 @@ use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::core::Given;
 use crate::bot::conversation::position::is_part_of_send;
 use crate::bot::delivery::failures::{self, Failure, Subject};
-use crate::bot::delivery::recent::SentReply;
 use crate::bot::delivery::undelivered;
 use crate::bot::error::{ConvoError, ReplyError, RuntimeError};
-use crate::bot::runtime::live_chats::Held;
+use crate::bot::services::live_chats::Held;
+use crate::bot::services::recent::SentReply;
 use crate::provider::{SendError, SentId};
 
 /// The number of consecutive undelivered questions that a conversation can recover from.

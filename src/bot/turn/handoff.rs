@@ -9,7 +9,7 @@ use super::state::{End, OpenConversation, TurnRun};
 use crate::bot::context::Ctx;
 use crate::bot::conversation::checkpoint::{self, Checkpoint};
 use crate::bot::error::RuntimeError;
-use crate::bot::runtime::live_chats::{Held, Live};
+use crate::bot::services::live_chats::{Held, Live};
 use crate::content::Content;
 use crate::store::{CommitError, Op};
 

@@ -33,22 +33,34 @@
 //! | `run_step` | runs the author's code until it ends, waits or runs out of time |
 //! | `early_commit` | commits inside a long step |
 //! | `commit` | the one commit at the end |
+//! | `failure_notice` | notifies a user whose message was abandoned |
+//! | `runtime` | the routes, hooks and flows that a turn runs |
+//! | `turn_loop` | takes granted turns and has them worked on |
+//! | `interrupted` | messages whose process ended are handled apart |
+//! | `timers` | ends waits that take too long |
+//! | `step_timer` | stops steps that block their thread |
 
 pub(crate) mod aside;
 pub(crate) mod commit;
 pub(crate) mod converse;
 pub(crate) mod early_commit;
+pub(crate) mod failure_notice;
 mod failures;
 mod fragments;
 pub(crate) mod give_on;
 pub(crate) mod handoff;
+pub(crate) mod interrupted;
 pub(crate) mod people;
 mod recent;
 pub(crate) mod resume;
 pub(crate) mod run_step;
+pub(crate) mod runtime;
 pub(crate) mod scope;
 pub(crate) mod state;
+pub(crate) mod step_timer;
 mod taps;
+pub(crate) mod timers;
+pub(crate) mod turn_loop;
 
 use super::context::Ctx;
 use super::conversation::checkpoint;
@@ -59,7 +71,7 @@ use super::delivery::failures::KIND_FAILURE;
 use super::delivery::record;
 use super::error::{EnterError, RuntimeError};
 use super::hooks::Pass;
-use super::runtime::live_chats::{Held, Live};
+use super::services::live_chats::{Held, Live};
 use crate::content::taps::ShownBy;
 use crate::store::Consistency;
 use crate::types::Message;

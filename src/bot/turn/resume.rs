@@ -11,7 +11,7 @@ use crate::bot::conversation::core::{Given, MidStep, Replay};
 use crate::bot::error::RuntimeError;
 use crate::bot::events::{Event, HandoverOutcome, Interruption};
 use crate::bot::handover::{Fallback, Interrupted, Migration};
-use crate::bot::runtime::live_chats::{Live, LiveRow};
+use crate::bot::services::live_chats::{Live, LiveRow};
 
 /// How a stored step is run again.
 pub(crate) struct Resumed {

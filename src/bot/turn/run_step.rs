@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use super::runtime::Runtime;
 use super::scope::Scope;
 use crate::bot::error::panic_text;
-use crate::bot::runtime::Runtime;
-use crate::bot::runtime::services::Phase;
+use crate::bot::services::Phase;
 use crate::coordinator::error::LostReason;
 use crate::store::CommitError;
 

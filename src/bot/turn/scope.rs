@@ -29,7 +29,7 @@ use crate::bot::error::{BoxError, ReplyError, RuntimeError};
 use crate::bot::events::Event;
 use crate::bot::handle::BotHandle;
 use crate::bot::people::history::{Note, Speaker};
-use crate::bot::runtime::services::{Phase, Services};
+use crate::bot::services::{Phase, Services};
 use crate::bot::user_state::Rows;
 use crate::clock::BootInstant;
 use crate::content::{Content, File, Platform};

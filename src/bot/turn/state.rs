@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use super::runtime::Runtime;
 use super::scope::Scope;
 use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::trail::Trail;
 use crate::bot::error::RuntimeError;
-use crate::bot::runtime::Runtime;
-use crate::bot::runtime::live_chats::Live;
+use crate::bot::services::live_chats::Live;
 use crate::coordinator::error::LostReason;
 
 /// How a turn's work ended.

@@ -11,7 +11,7 @@ use crate::bot::context::Ctx;
 use crate::bot::conversation::shown::{CALLBACK, Shown};
 use crate::bot::error::RuntimeError;
 use crate::bot::route::{Route, Routed};
-use crate::bot::runtime::live_chats::Held;
+use crate::bot::services::live_chats::Held;
 use crate::content::Choice;
 use crate::content::taps::{ShownBy, Tap};
 use crate::types::Message;

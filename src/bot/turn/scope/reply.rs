@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Cause, Scope};
-use crate::bot::delivery::{failures, files, gate, priority, send};
+use crate::bot::delivery::{failures, files, priority, send};
 use crate::bot::error::ReplyError;
 use crate::bot::people::history::{Note, Speaker};
+use crate::bot::services::gate;
 use crate::content::{Content, Part, Platform, fit};
 use crate::provider::{ContentBody, Priority, Provider, SendError, room};
 use crate::store::{Op, Outgoing};

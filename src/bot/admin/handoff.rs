@@ -3,7 +3,7 @@
 //! The rows change at once. The chat then gets a turn, which pauses or resumes its conversation
 //! (`bot/turn/handoff.rs`). If that turn is lost, the chat's next message or timer does the same.
 
-use super::admin::PeopleError;
+use super::PeopleError;
 use crate::bot::delivery::record;
 use crate::bot::handle::BotHandle;
 use crate::store::row_kinds::{HANDOFFS, PAUSES};

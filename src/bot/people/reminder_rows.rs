@@ -17,11 +17,11 @@ use crate::types::{ChatKey, check_key};
 /// A longer key would not fit into the id of the reminder's message.
 const PLAIN_KEY_BYTES_MAX: usize = 480;
 
-pub(super) fn by_key(slot: &str) -> RowKey {
+pub(crate) fn by_key(slot: &str) -> RowKey {
     REMINDER_KEYS.row(slot)
 }
 
-pub(super) fn by_time(due: &str, slot: &str) -> RowKey {
+pub(crate) fn by_time(due: &str, slot: &str) -> RowKey {
     REMINDERS.row(format_args!("{due}/{slot}"))
 }
 
@@ -30,17 +30,17 @@ fn scoped_prefix(key: &str) -> String {
     format!("botmesh.chat/{}/", digest(key))
 }
 
-pub(super) fn scoped_slot(key: &str, chat: &ChatKey) -> String {
+pub(crate) fn scoped_slot(key: &str, chat: &ChatKey) -> String {
     scoped_prefix(key) + &name_of(chat)
 }
 
 /// Returns the `SLOT` rows of a key in all chats.
-pub(super) fn in_all_chats(key: &str) -> RowCursor {
+pub(crate) fn in_all_chats(key: &str) -> RowCursor {
     RowCursor::default().row(by_key(key)).below(&by_key(&scoped_prefix(key)), "")
 }
 
 /// Returns the writes that delete the reminder with this `SLOT` row, unless it changes first.
-pub(super) fn cancellation(row: RowKey, found: &Row) -> [Op; 2] {
+pub(crate) fn cancellation(row: RowKey, found: &Row) -> [Op; 2] {
     let slot = &row.key[REMINDER_KEYS.prefix().len()..];
     let twin = by_time(&String::from_utf8_lossy(&found.value), slot);
     [
@@ -50,7 +50,7 @@ pub(super) fn cancellation(row: RowKey, found: &Row) -> [Op; 2] {
 }
 
 /// Returns the writes that fill an empty slot.
-pub(super) fn creation(due: &str, slot: &str, value: Vec<u8>) -> [Op; 3] {
+pub(crate) fn creation(due: &str, slot: &str, value: Vec<u8>) -> [Op; 3] {
     let (time, ttl_ms) = (due.as_bytes().to_vec(), None);
     [
         Op::Put { row: by_time(due, slot), value, expect: Expect::Any, ttl_ms },
@@ -60,14 +60,14 @@ pub(super) fn creation(due: &str, slot: &str, value: Vec<u8>) -> [Op; 3] {
 }
 
 /// What a chat has stored under a key.
-pub(super) struct Pending {
+pub(crate) struct Pending {
     /// The writes that delete it. Empty if there is no reminder.
-    pub(super) cancellation: Vec<Op>,
+    pub(crate) cancellation: Vec<Op>,
     /// Whether this chat may use the key itself as the slot.
-    pub(super) has_plain_slot: bool,
+    pub(crate) has_plain_slot: bool,
 }
 
-pub(super) async fn pending(
+pub(crate) async fn pending(
     store: &dyn Store,
     key: &str,
     chat: &ChatKey,

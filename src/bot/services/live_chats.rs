@@ -4,7 +4,7 @@
 //! what it leaves; so the next turn of the chat, granted by the very commit that ended this one,
 //! never finds the slot empty for being early.
 //!
-//! Each chat that stays here has one date for a *review* by [`super::eviction`]: when it has been silent for a while,
+//! Each chat that stays here has one date for a *review* by [`crate::bot::runtime::eviction`]: when it has been silent for a while,
 //! and again each time that silence has doubled.
 
 use std::collections::BTreeSet;
@@ -115,7 +115,7 @@ struct Chat {
 
 struct Chats {
     all: HashMap<ChatKey, Chat>,
-    /// When each is next shown to [`super::eviction`].
+    /// When each is next shown to [`crate::bot::runtime::eviction`].
     reviews: BTreeSet<(BootInstant, ChatKey)>,
     /// For how long a chat is silent before its first review.
     review_after: Duration,

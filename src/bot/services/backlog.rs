@@ -16,7 +16,7 @@ use crate::provider::Delivery;
 use crate::store::OutboxEntry;
 
 /// How long a reply may fail, or a send may go unanswered, without a warning.
-pub(super) const LATE: Duration = Duration::from_secs(10);
+pub(crate) const LATE: Duration = Duration::from_secs(10);
 const WARN_EVERY: Duration = Duration::from_secs(30);
 const REASON_CHARS_MAX: usize = 400;
 /// Shorter texts and ids occur in ordinary words and status codes, and are not redacted.
@@ -60,7 +60,7 @@ struct Room {
 
 impl Backlog {
     /// Tracks one room until the result is dropped.
-    pub(super) fn track(&self, provider: &str) -> TrackedRoom<'_> {
+    pub(crate) fn track(&self, provider: &str) -> TrackedRoom<'_> {
         let room = Room { provider: provider.to_owned(), unsent: VecDeque::new(), failure: None };
         let mut state = self.0.lock();
         state.next_key += 1;
@@ -89,7 +89,7 @@ impl Backlog {
 }
 
 /// One room's part of the [`Backlog`].
-pub(super) struct TrackedRoom<'a> {
+pub(crate) struct TrackedRoom<'a> {
     backlog: &'a Backlog,
     key: u64,
 }
@@ -100,7 +100,7 @@ impl TrackedRoom<'_> {
     }
 
     /// Records the room's first unsent replies.
-    pub(super) fn read(&self, entries: &[OutboxEntry], now: BootInstant) {
+    pub(crate) fn read(&self, entries: &[OutboxEntry], now: BootInstant) {
         self.update(|room| {
             let first = entries.first().map(|entry| entry.number);
             if room.unsent.front().map(|(number, _)| *number) != first {
@@ -114,7 +114,7 @@ impl TrackedRoom<'_> {
     }
 
     /// Records that the first reply was sent or abandoned.
-    pub(super) fn sent(&self) {
+    pub(crate) fn sent(&self) {
         self.update(|room| {
             room.unsent.pop_front();
             room.failure = None;
@@ -122,7 +122,7 @@ impl TrackedRoom<'_> {
     }
 
     /// Records that an attempt which began at `began` has failed.
-    pub(super) fn failed(&self, began: BootInstant, reason: &str, delivery: &Delivery) {
+    pub(crate) fn failed(&self, began: BootInstant, reason: &str, delivery: &Delivery) {
         let reason = redacted(reason, delivery);
         self.update(|room| {
             let since = room.failure.as_ref().map_or(began, |(since, _)| *since);
@@ -131,7 +131,7 @@ impl TrackedRoom<'_> {
     }
 
     /// Warns if the first reply has failed and will be late, given that its next attempt comes after `wait`.
-    pub(super) fn warn_if_late(&self, now: BootInstant, wait: Duration) {
+    pub(crate) fn warn_if_late(&self, now: BootInstant, wait: Duration) {
         let mut state = self.backlog.0.lock();
         let Some(Room { provider, failure: Some((since, reason)), .. }) =
             state.rooms.get(&self.key)

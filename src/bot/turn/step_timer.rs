@@ -12,7 +12,7 @@ use std::time::Duration;
 use foldhash::HashMap;
 use parking_lot::{Condvar, Mutex};
 
-use crate::bot::turn::scope::Scope;
+use super::scope::Scope;
 
 /// How often it looks while something runs: an eighth of `settle`, within these.
 const LOOK_MIN: Duration = Duration::from_millis(10);

@@ -1,10 +1,20 @@
 //! What a handle does about people.
+//!
+//! | file | job |
+//! |---|---|
+//! | `chat_status` | how a chat stands, for operators |
+//! | `handoff` | starts and ends a human handoff |
+//! | `undelivered` | lists, resends and deletes undelivered replies |
+
+pub(crate) mod chat_status;
+mod handoff;
+mod undelivered;
 
 use serde_json::Value;
 
-use super::access::Listed;
-use super::history::PastMessage;
-use super::{access, history};
+use super::people::access::Listed;
+use super::people::history::PastMessage;
+use super::people::{access, history};
 use crate::bot::delivery::record;
 use crate::bot::handle::BotHandle;
 use crate::store::{Authority, CommitError, Consistency, Expect, Feature, Op, StoreError};
@@ -56,7 +66,7 @@ impl BotHandle {
         Ok(())
     }
 
-    /// Allows a user to use the bot, overriding its [`Access`](super::access::Access) list and any
+    /// Allows a user to use the bot, overriding its [`Access`](super::people::access::Access) list and any
     /// earlier block.
     #[doc(alias = "unblock")]
     pub async fn allow(&self, person: &ChatKey) -> Result<(), PeopleError> {

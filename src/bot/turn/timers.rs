@@ -11,13 +11,14 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use super::live_chats::{Live, Matching, Sleeper};
-use super::services::Phase;
-use super::{Runtime, turn_loop};
+use super::runtime::Runtime;
+use super::scope::Cause;
+use super::turn_loop;
 use crate::bot::conversation::checkpoint;
 use crate::bot::conversation::core::Core;
 use crate::bot::delivery::send::back_off;
-use crate::bot::turn::scope::Cause;
+use crate::bot::services::Phase;
+use crate::bot::services::live_chats::{Live, Matching, Sleeper};
 use crate::clock::BootInstant;
 use crate::store::Consistency;
 use crate::store::row_kinds::{HANDOFFS, PAUSES};

@@ -17,16 +17,16 @@ use crate::types::ChatKey;
 /// No provider can have this id, so an old replica that posts to the placeholder reaches no user.
 const NO_CHANNEL: &str = "botmesh/removed";
 
-pub(super) fn chats_of(list: &str, part: u64) -> RowKey {
+pub(crate) fn chats_of(list: &str, part: u64) -> RowKey {
     RECIPIENTS.row(format_args!("{list}/{part:09}"))
 }
 
-pub(super) fn is_placeholder(chat: &ChatKey) -> bool {
+pub(crate) fn is_placeholder(chat: &ChatKey) -> bool {
     chat.channel == NO_CHANNEL
 }
 
 /// Returns the write that deletes a list's marker. With [`Expect::Absent`], it fails if the list was edited.
-pub(super) fn clear_marker(list: &str, expect: Expect) -> Op {
+pub(crate) fn clear_marker(list: &str, expect: Expect) -> Op {
     Op::Delete { row: BROADCAST_EDITS.row(list), expect }
 }
 

@@ -1,6 +1,27 @@
 //! What every part of a running bot may use: store, coordinator, clock, events, providers, tasks.
 //!
-//! It knows nothing of handlers, flows or turns; those stand on top of it, in [`super::Runtime`].
+//! It knows nothing of handlers, flows or turns; those stand on top of it, in [`super::turn::runtime::Runtime`].
+//!
+//! | file | job |
+//! |---|---|
+//! | `drain`, `hand_on` | hands on what this replica does, before its stop |
+//! | `live_chats` | conversations that wait in this process's memory |
+//! | `intake` | what waits for its admission |
+//! | `seen` | message ids that a bot without durability remembers |
+//! | `send_state` | which chats are being sent to, and how far |
+//! | `backlog` | counts unsent replies, and warns about failing ones |
+//! | `gate` | applies the platform's rate limits, and lets urgent messages go first |
+//! | `recent` | recent sends, to which a late failure report can refer |
+
+pub(crate) mod backlog;
+pub(crate) mod drain;
+pub(crate) mod gate;
+mod hand_on;
+pub(crate) mod intake;
+pub(crate) mod live_chats;
+pub(crate) mod recent;
+pub(crate) mod seen;
+pub(crate) mod send_state;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -10,12 +31,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::drain::Drain;
-use super::live_chats::LiveChats;
 use crate::bot::activity::Activity;
 use crate::bot::calendar::Calendar;
-use crate::bot::delivery::intake::Intake;
-use crate::bot::delivery::send_state::Sender;
 use crate::bot::events::Emitter;
 use crate::bot::options::OnUnknown;
 use crate::bot::people::Switches;
@@ -30,6 +47,10 @@ use crate::task::Tasks;
 use crate::types::ChatKey;
 use crate::types::Message;
 use crate::watch;
+use drain::Drain;
+use intake::Intake;
+use live_chats::LiveChats;
+use send_state::Sender;
 
 /// Chats handled at once; further turns wait, granted, until one is done.
 pub(crate) const TURNS_AT_ONCE_MAX: usize = 4096;

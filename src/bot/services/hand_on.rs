@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::drain::Draining;
-use super::services::{Phase, Services};
+use super::{Phase, Services};
 
 /// Between two looks at what is still at work.
 const LOOK_EVERY: Duration = Duration::from_millis(5);

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::Runtime;
 use super::interrupted::{pause, share};
-use super::services::Phase;
+use super::runtime::Runtime;
+use super::scope::{Cause, Scope};
+use super::state::TurnRun;
 use crate::bot::delivery::record::KIND_POST;
 use crate::bot::error::RuntimeError;
-use crate::bot::turn::scope::{Cause, Scope};
-use crate::bot::turn::state::TurnRun;
+use crate::bot::services::Phase;
 use crate::coordinator::{Interruptions, JournaledTurn, Ticket, Turn};
 use crate::store::JournalRecord;
 use crate::task;

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::bot::runtime::services::{Phase, Services};
+use super::{Phase, Services};
 use crate::clock::BootInstant;
 use crate::content::{Content, MediaKind};
 use crate::provider::{Pace, Priority, Provider, Rate, SendError};

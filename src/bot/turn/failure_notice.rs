@@ -1,0 +1,43 @@
+//! Notifies a user that the bot has abandoned their message.
+
+use std::sync::Arc;
+
+use super::runtime::Runtime;
+use crate::bot::delivery::priority::OF_FAILURE;
+use crate::bot::delivery::send::back_off;
+use crate::bot::error::RuntimeError;
+use crate::bot::handle::{BotHandle, PostError};
+use crate::types::{ChatKey, TicketId};
+
+/// How often that is tried to be said.
+const TELL_TRIES_MAX: u32 = 5;
+
+/// Tells a user that their message was given up. Every replica learns of it and says so; under one id, it
+/// is said once. What is said of a failure itself is not told of when it fails.
+pub(crate) fn tell_of_failure(runtime: &Arc<Runtime>, chat: &str, ticket: TicketId, message: &str) {
+    let (content, chat) = (runtime.say_on_failure.clone(), chat.parse::<ChatKey>().ok());
+    let Some((content, chat)) = content.zip(chat).filter(|_| !message.starts_with(OF_FAILURE))
+    else {
+        return;
+    };
+    let (handle, id) =
+        (BotHandle { services: runtime.services.clone() }, format!("{OF_FAILURE}{ticket}"));
+    let events = runtime.events.clone();
+    runtime.tasks.spawn(async move {
+        for attempt in 0..TELL_TRIES_MAX {
+            match handle.post_as(id.clone(), &chat, content.clone()).await {
+                Ok(()) => return,
+                Err(PostError::Content(error)) => {
+                    let source = error.into();
+                    let error = RuntimeError::Send { chat: chat.to_string(), id, source };
+                    return events.error(Some(chat.to_string()), error);
+                }
+                Err(error) => {
+                    tracing::debug!(%chat, %error, "failed to send the error notice to the user")
+                }
+            }
+            let clock = &handle.services.clock;
+            clock.sleep_until(clock.now() + back_off(attempt)).await;
+        }
+    });
+}

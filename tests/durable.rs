@@ -1,0 +1,3 @@
+//! Durable steps: a failover inside a step repeats nothing and forgets nothing.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue fails")]
