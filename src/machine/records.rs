@@ -189,8 +189,8 @@ pub struct OutboxEntry {
 pub struct UnsentReplies {
     /// The unsent entries, in order.
     pub entries: Vec<OutboxEntry>,
-    /// The numbers of entries that may already have been sent, by a session that crashed or lost
-    /// ownership of the outbox.
+    /// The sequence numbers of entries that a previous session may have sent before it crashed or
+    /// lost ownership of the outbox.
     pub in_doubt: Vec<u64>,
 }
 

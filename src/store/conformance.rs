@@ -358,8 +358,8 @@ pub async fn f4_concurrent_updates_lose_nothing(rig: &Rig) {
     assert_eq!(text(rig.last(), &row).await.as_deref(), Some("60"));
 }
 
-/// Checks that an oversized value rejects its whole commit, and that a value exactly at the limit
-/// is accepted.
+/// Checks that a commit with an oversized value is rejected entirely, and that a value exactly at
+/// the limit is accepted.
 pub async fn m3_an_oversize_value_is_refused_whole(rig: &Rig) {
     let store = rig.store();
     let (small, large) =

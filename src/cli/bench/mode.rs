@@ -16,7 +16,8 @@ pub(crate) enum Kill {
     Leader,
     /// Alternate between `holder` and `leader`.
     Both,
-    /// The replica that polls an exclusive provider; measures until another replica polls.
+    /// The replica that polls a single-connection platform. Failover is complete when another
+    /// replica starts polling.
     Transport,
     /// A holder and the leader at the same time. With three nodes, the leader is restarted
     /// immediately to restore the quorum.

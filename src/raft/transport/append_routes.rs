@@ -166,7 +166,7 @@ async fn serve(
                 wire::seal_onto(Kind::Response, &header, &response, &mut reply);
             }
             Err(refusal) => {
-                tracing::debug!(from, %refusal, "rejected a message");
+                tracing::debug!(from, %refusal, "rejected a Raft append request");
                 frames::begin(FrameKind::Refusal, number, &Notes::default(), &mut reply);
                 serde_json::to_writer(&mut reply, &refusal).map_err(std::io::Error::from)?;
             }

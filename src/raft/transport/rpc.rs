@@ -24,7 +24,7 @@ impl IntoResponse for Refusal {
             Self::Malformed { .. } => StatusCode::BAD_REQUEST,
             _ => StatusCode::CONFLICT,
         };
-        tracing::debug!(refusal = %self, "rejected a message");
+        tracing::debug!(refusal = %self, "rejected a request from another node");
         (status, axum::Json(self)).into_response()
     }
 }
