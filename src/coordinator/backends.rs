@@ -94,6 +94,10 @@ macro_rules! pass_on {
                 let $this = self;
                 $inner.close().await
             }
+            fn declare_bot(&self) {
+                let $this = self;
+                $inner.declare_bot();
+            }
             async fn give_up(&self) -> Result<(), CoordinationError> {
                 let $this = self;
                 $inner.give_up().await

@@ -23,13 +23,13 @@ use tokio::sync::mpsc;
 use super::duplicate_ids::Namesakes;
 use super::error::{CoordinationError, CoordinatorEvent, LostReason};
 use super::lease::{Lease, Returned};
-use super::outboxes;
 use super::session::Session;
 use super::shared::{CoordinatorState, Phase};
+use super::{outboxes, program};
 use crate::clock::BootInstant;
 use crate::group::{SessionEvent, SessionEvents, Unavailable, read_session};
 use crate::machine::{
-    Authority, Command, Effect, EndReason, Op, QueueKey, Refusal, Reply, SessionKind,
+    Authority, Command, Effect, EndReason, Op, Program, QueueKey, Refusal, Reply, SessionKind,
 };
 use crate::types::{Incarnation, TicketId};
 
@@ -108,6 +108,7 @@ struct Opened {
     lease: Duration,
     /// Just before the first attempt of its opening.
     sent: BootInstant,
+    declared: Option<Program>,
 }
 
 /// Opens a session, however long that takes, and says so where it takes long.
@@ -144,12 +145,14 @@ async fn open(shared: &Arc<CoordinatorState>) -> Opened {
 }
 
 async fn open_once(shared: &Arc<CoordinatorState>) -> Result<Opened, String> {
+    program::wait_for_agreement(shared).await.map_err(|why| why.to_string())?;
+    let declared = program::current(shared);
     let sent = shared.clock.now();
     // An answer later than that is of no use, and the session it tells of ends by itself.
     let deadline = sent + (shared.lease - margin(shared.lease));
     let command = Command::OpenSession {
         prefix: shared.prefix.clone(),
-        kind: SessionKind::Replica,
+        kind: declared.map_or(SessionKind::Replica, SessionKind::DeclaredReplica),
         replica: shared.replica.0.clone(),
         node: shared.group.node_id(),
         lease_ms: shared.lease.as_millis() as u64,
@@ -172,12 +175,12 @@ async fn open_once(shared: &Arc<CoordinatorState>) -> Result<Opened, String> {
     let (session, orphans, stranded) =
         Session::new(lease, shared.group.clone(), shared.journaled.clone(), how);
     let session = Arc::new(session);
-    Ok(Opened { session, returned, orphans, stranded, events, lease: length, sent })
+    Ok(Opened { session, returned, orphans, stranded, events, lease: length, sent, declared })
 }
 
 /// Serves one session to its end.
 async fn serve(shared: &Arc<CoordinatorState>, opened: Opened, namesakes: &mut Namesakes) -> After {
-    let Opened { session, returned, orphans, stranded, events, lease, sent } = opened;
+    let Opened { session, returned, orphans, stranded, events, lease, sent, declared } = opened;
     let incarnation = session.incarnation();
     namesakes
         .opened(incarnation, &read_session(&*shared.group, |reads| reads.namesakes(incarnation)));
@@ -202,6 +205,7 @@ async fn serve(shared: &Arc<CoordinatorState>, opened: Opened, namesakes: &mut N
             reason = renew(shared, &session, lease, sent, namesakes) => Some(reason),
             () = give_back(shared, &session, lease, returned, orphans) => Some(LostReason::Expired),
             () = sticking(shared, &session, lease, stranded) => Some(LostReason::Expired),
+            never = program::keep_declared(shared, incarnation, declared) => match never {},
         };
         reason.map(|reason| session.lease.end(reason))
     };

@@ -156,6 +156,10 @@ impl Coordinator for GroupCoordinator {
         *self.shared.worker.lock() = Some(worker);
     }
 
+    fn declare_bot(&self) {
+        self.shared.is_bot.send_replace(true);
+    }
+
     async fn take_ticket(&self, key: &ChatKey) -> Result<Ticket, CoordinationError> {
         let queue = self.shared.queue(QueueKind::Turn, key.canonical());
         let deadline = self.shared.until_patience_ends();

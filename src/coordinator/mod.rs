@@ -44,6 +44,7 @@ pub(crate) mod held_message;
 pub(crate) mod lease;
 pub(crate) mod options;
 pub(crate) mod outboxes;
+pub(crate) mod program;
 pub(crate) mod queue_position;
 pub(crate) mod session;
 pub(crate) mod shared;
@@ -116,6 +117,12 @@ pub trait Coordinator: Send + Sync + 'static {
     /// Opens and renews sessions only while the given [`WorkerLiveness`] responds. By default,
     /// sessions are renewed as long as the coordinator's own task runs.
     fn renew_by(&self, _pulse: WorkerLiveness) {}
+
+    /// Marks this replica as a bot. A [`Bot`](crate::Bot) calls it before it opens the coordinator.
+    ///
+    /// A cluster enables [`Feature::DurableSteps`](crate::store::Feature::DurableSteps) only in a namespace that has a
+    /// bot, so a coordinator that wraps another must forward this method. The default does nothing.
+    fn declare_bot(&self) {}
 
     /// Joins a chat's queue and returns the ticket.
     async fn take_ticket(&self, key: &ChatKey) -> Result<Ticket, CoordinationError>;

@@ -77,6 +77,8 @@ pub(crate) struct CoordinatorState {
     pub(crate) adopted: Mutex<Vec<String>>,
     /// How turns stay here, for this session and the next ones.
     pub(crate) sticky: crate::watch::Sender<Option<Sticky>>,
+    /// Whether a bot uses this coordinator.
+    pub(crate) is_bot: crate::watch::Sender<bool>,
     /// Whether whoever takes the turns still does, where that was vouched for.
     pub(crate) worker: Mutex<Option<WorkerLiveness>>,
     /// Why the last question to the group had no answer.
@@ -102,6 +104,7 @@ impl CoordinatorState {
             events: broadcast::channel(EVENTS_KEPT).0,
             adopted: Mutex::default(),
             sticky: crate::watch::channel(None).0,
+            is_bot: crate::watch::channel(false).0,
             worker: Mutex::default(),
             trouble: Mutex::default(),
         };

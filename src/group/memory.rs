@@ -12,6 +12,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -25,7 +26,10 @@ use super::blobs::{BlobError, BlobId, Blobs, MemoryBlobs};
 use super::file_records::{self, FileKey};
 use super::{Deadlines, ExecuteError, Group, Unavailable, Wakeups};
 use crate::clock::{BootInstant, Clock, SystemClock};
-use crate::machine::{Batch, BatchReply, ClientId, Command, Effect, LEVEL, Limits, Machine, Reply};
+use crate::machine::{
+    Batch, BatchReply, ClientId, Command, Effect, LEVEL, LEVEL_DURABLE_STEPS, Limits, Machine,
+    Reply,
+};
 use crate::task;
 use crate::types::{NodeId, Prefix};
 
@@ -60,6 +64,8 @@ struct Inner {
     /// runtime; ended with the hub.
     keeper: Mutex<Option<JoinHandle<()>>>,
     blobs: MemoryBlobs,
+    /// The machine's protocol version.
+    level: AtomicU32,
 }
 
 struct State {
@@ -68,6 +74,8 @@ struct State {
     /// Index of the last entry applied.
     index: u64,
     effects: Vec<Effect>,
+    /// When the next deadline of a chat can fire.
+    next_deadline_ms: Option<u64>,
 }
 
 /// The hub as the sender of its batches: it has one lane, so a batch's serial follows from its
@@ -109,10 +117,32 @@ impl MemoryHub {
 
     /// Creates a hub with custom limits and a custom clock.
     pub fn with(limits: Limits, clock: Arc<dyn Clock>) -> Self {
-        let mut machine = Machine::new(limits);
         // It has no older program to wait for.
-        machine.raise_level(LEVEL);
-        let state = State { machine, deadlines: Deadlines::new(), index: 0, effects: Vec::new() };
+        Self::at_level(LEVEL, limits, clock)
+    }
+
+    /// Creates a hub that behaves like a cluster in a rolling upgrade: its stores do not support
+    /// [`Feature::DurableSteps`](crate::store::Feature::DurableSteps) until you call [`MemoryHub::upgrade`].
+    pub fn before_upgrade(clock: impl Clock) -> Self {
+        Self::at_level(LEVEL_DURABLE_STEPS - 1, Limits::default(), Arc::new(clock))
+    }
+
+    /// Completes the upgrade of a hub that was created with [`MemoryHub::before_upgrade`].
+    pub fn upgrade(&self) {
+        self.inner.apply(Command::RaiseLevel { level: LEVEL });
+        self.inner.level.store(LEVEL, Ordering::Release);
+    }
+
+    fn at_level(level: u32, limits: Limits, clock: Arc<dyn Clock>) -> Self {
+        let mut machine = Machine::new(limits);
+        machine.raise_level(level);
+        let state = State {
+            machine,
+            deadlines: Deadlines::new(),
+            index: 0,
+            effects: Vec::new(),
+            next_deadline_ms: None,
+        };
         Self {
             inner: Arc::new(Inner {
                 clock,
@@ -121,6 +151,7 @@ impl MemoryHub {
                 earlier: Arc::new(Notify::new()),
                 keeper: Mutex::new(None),
                 blobs: MemoryBlobs::default(),
+                level: AtomicU32::new(level),
             }),
         }
     }
@@ -158,10 +189,11 @@ impl Inner {
             commands: vec![command],
         };
         state.index += 1;
-        let State { machine, deadlines, index, effects } = state;
+        let State { machine, deadlines, index, effects, next_deadline_ms } = state;
         let reply = machine.apply(*index, &batch, effects);
         let effects = std::mem::take(effects);
-        if deadlines.observe(&effects, self.clock.now()) {
+        let before = std::mem::replace(next_deadline_ms, machine.next_deadline_ms());
+        if deadlines.observe(&effects, self.clock.now()) || before != *next_deadline_ms {
             self.earlier.notify_one();
         }
         // Under the lock: the next apply's effects must not overtake these.
@@ -181,6 +213,19 @@ impl Inner {
         }
         self.state.lock().deadlines.next_due()
     }
+
+    /// Fires the deadlines of chats that are due, and returns when the next one is.
+    fn fire_due(&self) -> Option<BootInstant> {
+        loop {
+            let due_ms = self.state.lock().next_deadline_ms?;
+            // In this order, a clock that jumps in between makes the result early and not late.
+            let (now, now_ms) = (self.clock.now(), self.clock.wall_ms());
+            if due_ms > now_ms {
+                return Some(now + Duration::from_millis(due_ms - now_ms));
+            }
+            self.apply(Command::FireDeadlines);
+        }
+    }
 }
 
 impl Drop for Inner {
@@ -191,11 +236,12 @@ impl Drop for Inner {
     }
 }
 
-/// Ends sessions as their deadlines pass, until the hub is gone.
+/// Ends sessions and fires the deadlines of chats, until the hub is gone.
 async fn keep_deadlines(hub: Weak<Inner>, clock: Arc<dyn Clock>, earlier: Arc<Notify>) {
     loop {
-        let Some(next) = hub.upgrade().map(|hub| hub.expire_due()) else { return };
-        let Some(next) = next else {
+        let next = hub.upgrade().map(|hub| [hub.expire_due(), hub.fire_due()]);
+        let Some(next) = next else { return };
+        let Some(next) = next.into_iter().flatten().min() else {
             earlier.notified().await;
             continue;
         };
@@ -243,6 +289,15 @@ impl Group for MemoryHub {
 
     fn is_durable(&self) -> bool {
         false
+    }
+
+    fn command_level(&self) -> u32 {
+        self.inner.level.load(Ordering::Acquire)
+    }
+
+    fn namespace_level(&self, _prefix: &Prefix) -> u32 {
+        // Every replica runs in this process, so none is older.
+        self.command_level()
     }
 
     fn blobs(&self) -> Option<&dyn Blobs> {

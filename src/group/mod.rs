@@ -21,8 +21,8 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::{BootInstant, Clock};
-use crate::machine::{Command, LEVEL, Machine, Reply};
-use crate::types::{NodeId, ProcessToken};
+use crate::machine::{Command, LEVEL, LEVEL_LOWEST, Machine, Reply};
+use crate::types::{NodeId, Prefix, ProcessToken};
 
 pub use crate::machine::Limits;
 pub(crate) use blobs::UNNAMED_FOR;
@@ -59,17 +59,17 @@ pub enum Unavailable {
         /// The number of commands waiting.
         waiting: usize,
     },
-    /// A voter runs a version that does not support the command. Older commands still work.
+    /// A node runs a version that does not support the command. Older commands still work.
     #[error(
-        "the command requires protocol version {needs} on every voter, but node {node} supports \
+        "the command requires protocol version {needs} on every node, but node {node} supports \
          version {knows}; upgrade that node and retry"
     )]
     TooNew {
         /// The protocol version that the command requires.
         needs: u32,
-        /// A voter that does not support that version.
+        /// A node that does not support that version.
         node: NodeId,
-        /// The version that the voter reported, or the lowest version if it has not reported one.
+        /// The version that the node reported, or the lowest version if it has not reported one.
         knows: u32,
     },
     /// This node is shutting down or is not a cluster member.
@@ -152,6 +152,13 @@ pub trait Group: Send + Sync + 'static {
     /// above it, which would be refused as [`Unavailable::TooNew`]. It never falls.
     fn command_level(&self) -> u32 {
         LEVEL
+    }
+
+    /// Returns the protocol version that all nodes and all replicas of a namespace support. It never falls.
+    fn namespace_level(&self, prefix: &Prefix) -> u32 {
+        let mut level = LEVEL_LOWEST;
+        self.read(&mut |machine| level = machine.namespace_level(prefix));
+        level
     }
 
     /// The process whose sessions end together once it is certain that it died; `None` where nobody

@@ -179,6 +179,7 @@ fn session_of(effect: &Effect) -> Option<Incarnation> {
         | Effect::CalledBack { session, .. }
         | Effect::Adopted { session, .. }
         | Effect::OutboxAdopted { session, .. }
+        | Effect::NamespaceLevel { session, .. }
         | Effect::OutboxReady { session, .. } => Some(*session),
         Effect::TicketEnded { session, .. } => *session,
         Effect::Replied { .. }
@@ -215,6 +216,7 @@ fn topics_of(effect: &Effect) -> [Option<Topic>; 2] {
         | Effect::OutboxReady { .. }
         | Effect::DeadLettered { .. }
         | Effect::BodyDiffers { .. }
+        | Effect::NamespaceLevel { .. }
         | Effect::Mark => [None, None],
     }
 }

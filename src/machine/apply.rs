@@ -175,6 +175,10 @@ impl Machine {
             Command::DeclareDead { process } => self.declare_dead(*process, effects),
             Command::RaiseLevel { level } => self.raise_level(*level),
             Command::SetLimits { limits } => self.set_limits(*limits),
+            Command::DeclareProgram { session, program } => {
+                self.declare_program(*session, *program, effects)
+            }
+            Command::FireDeadlines => self.fire_deadlines(effects),
             Command::Rekey { prefix, from, to, users, keep_new } => {
                 self.rekey(prefix, (from, to), users, *keep_new, effects)
             }

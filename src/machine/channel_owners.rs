@@ -20,7 +20,7 @@ use super::tables::TicketKey;
 use crate::types::{Incarnation, Prefix};
 
 /// The channel of a chat, as the chat's canonical string has it.
-fn channel_of(chat: &str) -> &str {
+pub(crate) fn channel_of(chat: &str) -> &str {
     chat.split(':').next().unwrap_or(chat)
 }
 

@@ -75,6 +75,17 @@ pub enum SessionKind {
     Remote,
     /// One acquisition of a fenced lock; ends when its ttl does.
     Lock,
+    /// Opens a `Replica` session and declares its program in the same step. No session is stored with this kind.
+    DeclaredReplica(Program),
+}
+
+/// The program that runs a replica's session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Program {
+    /// The protocol version that it supports.
+    pub level: u32,
+    /// Whether it is a bot, and not another user of a coordinator.
+    pub is_bot: bool,
 }
 
 /// Names one row.
@@ -273,7 +284,7 @@ pub struct IdempotencyKey {
 pub enum Command {
     /// Does nothing; commits. What a bare Raft commit costs is measured with it.
     Noop,
-    /// Opens a session → [`super::reply::Reply::Session`].
+    /// Opens a session → [`super::reply::Reply::Session`], or `Outdated` for a replica that is older than its namespace.
     OpenSession {
         /// The bot.
         prefix: Prefix,
@@ -534,4 +545,13 @@ pub enum Command {
         /// All of them.
         limits: Limits,
     },
+    /// Declares the program of an open replica session → `Done`, `SessionExpired` or `Outdated`.
+    DeclareProgram {
+        /// The session.
+        session: Incarnation,
+        /// Its program.
+        program: Program,
+    },
+    /// Replaces a limited number of due chat deadlines with journaled messages → `Done`.
+    FireDeadlines,
 }

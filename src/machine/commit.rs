@@ -10,11 +10,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::chat_deadlines::deadline_chat;
 use super::command::{Admit, Authority, Expect, Op, Outgoing, QueueKey, QueueKind, RowKey};
 use super::dedupe::Marks;
 use super::digest::Digest;
 use super::facts::{ChatName, send_digest};
 use super::index::turn_of;
+use super::levels::LEVEL_DURABLE_STEPS;
 use super::limits::{check_key, check_value};
 use super::reply::{Effect, Limit, Refusal, Reply};
 use super::state::Machine;
@@ -122,9 +124,9 @@ impl Machine {
             }
             Op::Delete { row, .. } => self.delete_row(row, effects),
             Op::Acknowledge { prefix, ticket } => {
-                let prefix = self.prefix_id(prefix).expect("the draft found its ticket");
-                let key = TicketKey { prefix, ticket: *ticket };
-                self.tables.journal.remove(&key);
+                let prefix_id = self.prefix_id(prefix).expect("the draft found its ticket");
+                let key = TicketKey { prefix: prefix_id, ticket: *ticket };
+                self.remove_from_journal(prefix, key);
                 self.forget_interruptions(key);
             }
             Op::Send { prefix, chat, send } => {
@@ -275,7 +277,11 @@ impl<'a> Draft<'a> {
         expect: Expect,
         ttl_ms: Option<u64>,
     ) -> Result<(), Rejection> {
-        check_key(&row.key)?;
+        // A chat with a key of the maximum length can have a deadline too.
+        let chat = deadline_chat(row.table, &row.key);
+        check_key(
+            chat.filter(|_| self.machine.level() >= LEVEL_DURABLE_STEPS).unwrap_or(&row.key),
+        )?;
         check_value(value)?;
         self.prefix(&row.prefix)?;
         self.expect(row, expect)?;

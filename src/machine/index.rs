@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::arrivals::Arrivals;
+use super::chat_deadlines::DeadlineIndex;
 use super::command::{IdempotencyKey, QueueKey, QueueKind, SessionKind};
 use super::digest_set::DigestSet;
 use super::facts::{ChatName, Outbox, PrefixId, keys_row};
@@ -66,6 +67,8 @@ pub(crate) struct Index {
     pub(crate) row_ends: BTreeSet<(u64, Box<[u8]>)>,
     /// How many rows say which other keys a chat has had. Most groups have none, and no admission looks for them.
     pub(crate) keys_rows: u64,
+    /// Deadlines of chats, by when they are due.
+    pub(crate) deadlines: DeadlineIndex,
     /// Message ids, oldest first.
     pub(crate) seen: Arrivals,
     /// Ids of the entries that long outboxes know.
@@ -120,6 +123,7 @@ impl Index {
             let first = keys_row(prefix, "");
             index.keys_rows += tables.rows.range_within(&first, first.pack()).count() as u64;
         }
+        index.deadlines = DeadlineIndex::build(tables);
         let seen = tables.seen.iter().map(|(id, seen)| (seen.order, id));
         match Arrivals::of(seen, tables.meta.seen) {
             Some(arrivals) => index.seen = arrivals,

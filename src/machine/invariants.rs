@@ -14,6 +14,7 @@ impl Machine {
     pub fn check_invariants(&self) {
         self.check_sessions();
         self.check_processes();
+        self.check_programs();
         self.check_endings();
         self.check_queues();
         self.check_journal();

@@ -105,8 +105,28 @@ impl Machine {
         }
         let owner = self.channel_owner(prefix_id, &message.chat, owner);
         let key = self.enqueue(&queue, owner, effects);
-        self.tables.journal.insert(key, Arc::new(record));
+        self.add_to_journal(prefix, key, record);
         Admission::Fresh { ticket: key.ticket, grant: self.live_ticket(key).grant }
+    }
+
+    pub(crate) fn add_to_journal(
+        &mut self,
+        prefix: &Prefix,
+        key: TicketKey,
+        record: JournalRecord,
+    ) {
+        self.index.deadlines.journaled(prefix, &record);
+        self.tables.journal.insert(key, Arc::new(record));
+    }
+
+    pub(crate) fn remove_from_journal(
+        &mut self,
+        prefix: &Prefix,
+        key: TicketKey,
+    ) -> Option<Arc<JournalRecord>> {
+        let record = self.tables.journal.remove(&key)?;
+        self.index.deadlines.handled(prefix, &record);
+        Some(record)
     }
 
     pub(crate) fn check_message(&self, message: &Admit) -> Result<(), Limit> {
@@ -144,9 +164,10 @@ impl Machine {
 
     /// A message that is in the journal becomes a dead letter.
     pub(crate) fn give_up(&mut self, key: TicketKey, effects: &mut Vec<Effect>) {
-        let record = self.tables.journal.remove(&key).expect("callers found its record");
-        self.forget_interruptions(key);
         let queue = self.live_ticket(key).queue.clone();
+        let record =
+            self.remove_from_journal(&queue.prefix, key).expect("callers found its record");
+        self.forget_interruptions(key);
         effects.push(Effect::DeadLettered {
             prefix: queue.prefix.clone(),
             chat: queue.name.clone(),
@@ -216,7 +237,7 @@ impl Machine {
                 let granted = effects.len() - usize::from(self.live_ticket(new).grant.is_some());
                 effects.insert(granted, adopted);
             }
-            self.tables.journal.insert(new, Arc::new(record));
+            self.add_to_journal(prefix, new, record);
         }
         self.tables.dead.remove(&key);
         Reply::Done

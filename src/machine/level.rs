@@ -4,7 +4,7 @@
 //! one that meets a committed entry it does not know can only halt: to pass it over would make its
 //! state another one. Idea: commands have a *level*, the number of the program that knew them first.
 //! A group has an agreed level, which is part of the state: nobody proposes a command above it. It is
-//! raised by an entry of its own ([`Command::RaiseLevel`]), which a leader proposes once every voter
+//! raised by an entry of its own ([`Command::RaiseLevel`]), which a leader proposes once every node
 //! has announced that its program knows that level; from then on it stays, whoever leads and whoever
 //! is down, and a node that comes back with an older program than that halts at the first entry it
 //! does not know, if not before.
@@ -15,8 +15,8 @@
 //!   that are in use: raise [`LEVEL`].
 //! * The agreed level never falls.
 
-use super::command::{Batch, Command, Op};
-use super::levels::{LEVEL_DOUBTS, LEVEL_LOWEST};
+use super::command::{Batch, Command, Op, SessionKind};
+use super::levels::{LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, LEVEL_LOWEST};
 use super::reply::Reply;
 use super::state::Machine;
 
@@ -24,6 +24,9 @@ impl Command {
     /// The lowest level of a program that understands it, with all it carries.
     pub fn level(&self) -> u32 {
         match self {
+            Self::OpenSession { kind: SessionKind::DeclaredReplica(_), .. }
+            | Self::DeclareProgram { .. }
+            | Self::FireDeadlines => LEVEL_DURABLE_STEPS,
             Self::Noop
             | Self::OpenSession { .. }
             | Self::RenewSession { .. }
@@ -111,10 +114,10 @@ mod tests {
     /// A new table needs a higher level, as a new command does: an older program refuses its records.
     #[test]
     fn m5_every_table_is_counted_in_the_level() {
-        let known: Vec<u8> = (1..=19).chain(21..=28).collect();
+        let known: Vec<u8> = (1..=19).chain(21..=30).collect();
         assert_eq!(
             (Tables::TAGS, LEVEL),
-            (&known[..], 9),
+            (&known[..], 10),
             "list it under its level, and raise that"
         );
     }

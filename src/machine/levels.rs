@@ -16,7 +16,8 @@ pub const LEVEL_LOWEST: u32 = 1;
 /// | 7 | `Op::Reassign`, `Op::GiveUp` |
 /// | 8 | replies in doubt are recorded; table 25 |
 /// | 9 | sent replies and their ids are archived; a restore sets a floor for all counters; tables 26 to 28 |
-pub const LEVEL: u32 = 9;
+/// | 10 | `SessionKind::DeclaredReplica`, `DeclareProgram`, `FireDeadlines`; `Rekey` moves deadlines; tables 29 and 30 |
+pub const LEVEL: u32 = 10;
 
 /// From this level on, a session that has much ends in slices.
 pub(crate) const LEVEL_SLICES: u32 = 4;
@@ -45,3 +46,6 @@ pub(crate) const LEVEL_DOUBTS: u32 = 8;
 
 /// From this level on, sent replies and their ids move to the archive.
 pub(crate) const LEVEL_ARCHIVE: u32 = 9;
+
+/// From this level on, replicas declare their programs, and chats have deadlines.
+pub(crate) const LEVEL_DURABLE_STEPS: u32 = 10;

@@ -16,6 +16,7 @@
 //! | `sessions`, `processes`, `queues`, `line`, `idle`, `locks` | who lives, who waits, who holds |
 //! | `channel_owners` | channels that belong to whoever leads them |
 //! | `rows`, `commit`, `journal`, `outbox`, `tasks`, `keyed` | what is written, and under whose authority |
+//! | `chat_deadlines` | deadlines of chats, which become messages |
 //! | `dedupe`, `arrivals` | message ids seen, and in which order |
 //! | `session_reaper` | the end of a session that holds much, in slices |
 //! | `interruptions` | messages that were being handled when a process ended |
@@ -30,12 +31,14 @@
 //! | `paged`, `facts` | tables whose bodies leave memory, and what stays of their records |
 //! | `stored`, `encoding`, `digest` | how it is written down |
 //! | `level`, `levels` | which programs understand what |
+//! | `programs` | the protocol version of each namespace's replicas |
 //! | `invariants` | what must hold after every apply |
 
 pub(crate) mod apply;
 pub(crate) mod archive;
 pub(crate) mod arrivals;
 pub(crate) mod channel_owners;
+pub(crate) mod chat_deadlines;
 pub(crate) mod command;
 pub(crate) mod commit;
 pub(crate) mod dedupe;
@@ -59,6 +62,7 @@ pub(crate) mod outbox;
 pub(crate) mod paged;
 pub(crate) mod prefetch;
 pub(crate) mod processes;
+pub(crate) mod programs;
 pub(crate) mod queues;
 pub(crate) mod records;
 pub(crate) mod rekey;
@@ -80,11 +84,11 @@ pub(crate) mod unsent;
 pub(crate) mod views;
 
 pub use command::{
-    Admit, Authority, Batch, ClientId, Command, Expect, IdempotencyKey, Op, Outgoing, QueueKey,
-    QueueKind, RowKey, SessionKind, Table,
+    Admit, Authority, Batch, ClientId, Command, Expect, IdempotencyKey, Op, Outgoing, Program,
+    QueueKey, QueueKind, RowKey, SessionKind, Table,
 };
 pub use levels::{LEVEL, LEVEL_LOWEST};
-pub(crate) use levels::{LEVEL_DOUBTS, LEVEL_REASSIGN};
+pub(crate) use levels::{LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, LEVEL_REASSIGN};
 pub use records::{
     DeadLetter, JournalRecord, Limits, LoadError, OutboxEntry, Row, SessionView, TaskView,
     TicketState, UnsentReplies,

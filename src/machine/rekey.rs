@@ -77,6 +77,7 @@ impl Machine {
         for (old, new) in &rows {
             self.move_row(old, new, effects);
         }
+        self.move_deadlines(prefix, from, |chat| way.of(chat), effects);
         for (queue, name) in queues {
             self.move_queue(&queue, name, effects);
         }

@@ -187,6 +187,11 @@ pub enum Reply {
         /// What.
         row: RowKey,
     },
+    /// The replica is older than its namespace; nothing was done. An older program cannot decode this reply.
+    Outdated {
+        /// The namespace's protocol version.
+        needs: u32,
+    },
 }
 
 /// Why a session ended. Stored where its end goes on: only grows, at the end.
@@ -326,4 +331,13 @@ pub enum Effect {
     },
     /// Take a hash of the logical state now (guarantee N4 `state_marks`).
     Mark,
+    /// The protocol version of a replica's namespace was raised.
+    NamespaceLevel {
+        /// The replica.
+        session: Incarnation,
+        /// The namespace.
+        prefix: Prefix,
+        /// The new version.
+        level: u32,
+    },
 }

@@ -35,6 +35,7 @@ impl Machine {
         let expires_ms = ttl_ms.map(|ttl| self.tables.meta.now_ms.saturating_add(ttl));
         let (facts, body) = RowFacts::of(key, value, revision, expires_ms);
         let old = self.tables.rows.set_with_body(key, &facts, body);
+        self.index.deadlines.row_changed(key, old.as_ref(), Some(&facts));
         self.index.keys_rows += u64::from(old.is_none() && is_keys_row(key));
         if let Some(expires) = old.and_then(|old| old.expires_ms) {
             self.index.row_ends.remove(&(expires, key.pack()[..].into()));
@@ -48,6 +49,7 @@ impl Machine {
 
     pub(crate) fn delete_row(&mut self, key: &RowKey, effects: &mut Vec<Effect>) {
         if let Some(old) = self.tables.rows.remove(key) {
+            self.index.deadlines.row_changed(key, Some(&old), None);
             self.index.keys_rows -= u64::from(is_keys_row(key));
             if let Some(expires) = old.expires_ms {
                 self.index.row_ends.remove(&(expires, key.pack()[..].into()));

@@ -34,8 +34,17 @@ impl Machine {
     ) -> Reply {
         let limits = self.tables.meta.limits;
         let lease_ms = lease_ms.max(limits.lease_ms_min).min(limits.lease_ms_max);
-        // A session that stands for a lock is opened by its acquisition and by nothing else.
-        let kind = if kind == SessionKind::Lock { SessionKind::Remote } else { kind };
+        let (kind, program) = match kind {
+            SessionKind::DeclaredReplica(program) => (SessionKind::Replica, Some(program)),
+            SessionKind::Replica => (SessionKind::Replica, None),
+            // A session that stands for a lock is opened by its acquisition and by nothing else.
+            SessionKind::Remote | SessionKind::Lock => (SessionKind::Remote, None),
+        };
+        if kind == SessionKind::Replica
+            && let Err(outdated) = self.check_program(prefix, program)
+        {
+            return outdated;
+        }
         let session = match check_key(replica)
             .and_then(|()| self.new_session(prefix, kind, replica, node, lease_ms, None, effects))
         {
@@ -43,6 +52,9 @@ impl Machine {
             Err(limit) => return Reply::Full(limit),
         };
         let shared_with = self.namesakes_of(session).filter(|other| *other < session).max();
+        if let Some(program) = program {
+            self.declare_program(session, program, effects);
+        }
         if kind == SessionKind::Replica {
             self.adopt_orphans(session, effects);
         }
@@ -171,10 +183,16 @@ impl Machine {
         reason: EndReason,
         effects: &mut Vec<Effect>,
     ) {
+        let records = sessions.iter().filter_map(|session| self.tables.sessions.get(session));
+        let replicas = records.filter(|record| record.kind == SessionKind::Replica);
+        let prefixes: Vec<Prefix> = replicas.map(|record| record.prefix.clone()).collect();
         let held: Vec<(Incarnation, Holdings)> = sessions
             .iter()
             .map(|session| (*session, self.forget_session(*session, reason, effects)))
             .collect();
+        for prefix in &prefixes {
+            self.raise_namespace_level(prefix, effects);
+        }
         if self.leaves_too_much(held.iter().map(|(_, held)| held)) {
             return self.begin_ending(held, reason, effects);
         }
@@ -260,6 +278,7 @@ impl Machine {
             }
         }
         self.forget_process_of(session);
+        self.tables.programs.remove(&session);
         let mut held = self.index.holdings.remove(&session).unwrap_or_default();
         self.free_claims(&record.prefix, std::mem::take(&mut held.claims), effects);
         held

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::command::{IdempotencyKey, QueueKey, SessionKind};
+use super::command::{IdempotencyKey, Program, QueueKey, SessionKind};
 use super::digest::Digest;
 use super::encoding::decode;
 use super::facts::{ChatName, EntryFacts, Outbox, PrefixId, RowFacts, SeenMessage};
@@ -382,6 +382,10 @@ tables! {
     27 archived_replies: PagedTable<Segment<{ segment::REPLIES }>>;
     /// The number above which all counters continue; one record, once the state has been restored.
     28 floors: SortedTable<(), u64>, 1;
+    /// The program of each live replica that has declared one.
+    29 programs: Table<Incarnation, Program>, 1;
+    /// The protocol version of each namespace, once it is above the lowest.
+    30 namespace_levels: Table<PrefixId, u32>, 1;
 }
 
 impl Tables {

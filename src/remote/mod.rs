@@ -64,7 +64,7 @@ use crate::raft::Secret;
 use crate::task;
 use crate::tls::client::{Client, Options};
 use crate::tls::{Mode, Tls};
-use crate::types::{Incarnation, NodeId};
+use crate::types::{Incarnation, NodeId, Prefix};
 use error::listed;
 use request_queue::{OnDisconnect, PendingRequest, WAITING_MAX};
 use state::{ConnectionState, RemoteState};
@@ -418,6 +418,10 @@ impl Group for RemoteGroup {
 
     fn command_level(&self) -> u32 {
         self.state.level()
+    }
+
+    fn namespace_level(&self, prefix: &Prefix) -> u32 {
+        self.state.sessions.lock().namespace_level(prefix)
     }
 
     fn time_ms(&self) -> u64 {

@@ -12,7 +12,7 @@ use std::collections::HashMap;
 
 use super::wire::{GrantDetails, SessionContext, SessionUpdate};
 use crate::group::{SessionReads, UnclaimedGrant};
-use crate::machine::{Effect, Grant, Holder, Interruptions, QueueKey, QueueKind};
+use crate::machine::{Effect, Grant, Holder, Interruptions, LEVEL_LOWEST, QueueKey, QueueKind};
 use crate::types::{Fence, Incarnation, Prefix, TicketId};
 
 #[derive(Debug)]
@@ -65,12 +65,19 @@ pub(super) struct SessionCache {
     sessions: HashMap<Incarnation, CachedSession>,
     /// Snapshots that are not complete yet.
     loading: HashMap<Incarnation, Tickets>,
+    /// The protocol versions of the sessions' namespaces.
+    levels: HashMap<Prefix, u32>,
 }
 
 impl SessionCache {
     /// The sessions that a new connection has to subscribe to.
     pub(super) fn all(&self) -> Vec<Incarnation> {
         self.sessions.keys().copied().collect()
+    }
+
+    /// Returns the protocol version of a namespace in which a session was opened here.
+    pub(super) fn namespace_level(&self, prefix: &Prefix) -> u32 {
+        self.levels.get(prefix).copied().unwrap_or(LEVEL_LOWEST)
     }
 
     /// A command was answered with this ticket. Its grant may have come before.
@@ -144,6 +151,11 @@ impl SessionCache {
             }
             SessionUpdate::DeadLettered { prefix, chat, ticket, id } => {
                 Some(Effect::DeadLettered { prefix, chat, ticket, id })
+            }
+            SessionUpdate::NamespaceLevel(prefix, level) => {
+                let known = self.levels.entry(prefix).or_default();
+                *known = level.max(*known);
+                None
             }
         }
     }

@@ -149,6 +149,8 @@ pub(crate) enum SessionUpdate {
         /// The message's id.
         id: String,
     },
+    /// The protocol version of the session's namespace. Sent only to a session that has declared its program.
+    NamespaceLevel(Prefix, u32),
 }
 
 /// One frame.
@@ -281,6 +283,14 @@ mod tests {
         let mut frame = Vec::new();
         write_message(0, &ServerMessage::Result(QueryResult::Unsent(Some(unsent))), &mut frame);
         assert_eq!(frame[LENGTH_BYTES + HEAD_BYTES..], [3, 9, 1, 0, 1, 4]);
+    }
+
+    #[test]
+    fn l8_golden_bytes_of_level_10() {
+        let update = SessionUpdate::NamespaceLevel(Prefix::new("p").unwrap(), 10);
+        let mut frame = Vec::new();
+        write_message(0, &ServerMessage::Session(update), &mut frame);
+        assert_eq!(frame[LENGTH_BYTES + HEAD_BYTES..], [4, 12, 1, b'p', 10]);
     }
 
     /// Version 1 for ever: a bot and a node of different versions meet in every upgrade.

@@ -6,11 +6,13 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use super::errors::{check_rekey, check_sizes, failed, refused, took_effect};
 use super::{
     Authority, Claim, CommitError, Consistency, Feature, FencedLock, Op, RekeyError, Store,
     StoreError, Taken, files,
@@ -19,19 +21,16 @@ use crate::clock::BootInstant;
 use crate::coordinator::error::LostReason;
 use crate::coordinator::{CoordinatorOptions, GroupCoordinator};
 use crate::group::{
-    BlobId, ExecuteError, FromQueryResult, Group, Query, QueryResult, fetch, look, read_or_query,
-    wait_for_change,
+    BlobId, FromQueryResult, Group, Query, QueryResult, fetch, look, read_or_query, wait_for_change,
 };
 use crate::machine::command::Table;
 use crate::machine::paged::Fetch;
 use crate::machine::records::{DeadLetter, JournalRecord, OutboxEntry, Row, TaskView as Task};
 use crate::machine::{
-    Authority as Holding, Command, LEVEL_DOUBTS, Limit, Machine, Op as Step, QueueKey, QueueKind,
-    Refusal, Reply, RowKey as Key, UnsentReplies,
+    Authority as Holding, Command, LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, Machine, Op as Step,
+    QueueKey, QueueKind, Reply, RowKey as Key, UnsentReplies,
 };
-use crate::types::{
-    ChatKey, Incarnation, KEY_BYTES_MAX, Prefix, Revision, RowKey, TicketId, VALUE_BYTES_MAX,
-};
+use crate::types::{ChatKey, Incarnation, Prefix, Revision, RowKey, TicketId};
 
 /// How long one operation may take.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -45,6 +44,8 @@ pub struct GroupStore {
     group: Arc<dyn Group>,
     prefix: Prefix,
     pub(super) shared: bool,
+    /// Set once the namespace is known to support durable steps.
+    has_durable_steps: Arc<AtomicBool>,
 }
 
 /// The store of an embedded Raft node. Create it with `RaftStore::new(node.as_group(), prefix)`.
@@ -64,7 +65,7 @@ impl fmt::Debug for GroupStore {
 impl GroupStore {
     /// Creates a store for the namespace `prefix` in the given cluster.
     pub fn new(group: Arc<dyn Group>, prefix: Prefix) -> Self {
-        Self { group, prefix, shared: true }
+        Self { group, prefix, shared: true, has_durable_steps: Arc::default() }
     }
 
     /// Creates a coordinator for the same cluster and namespace.
@@ -75,6 +76,14 @@ impl GroupStore {
     /// Returns the cluster that backs this store.
     pub fn group(&self) -> &Arc<dyn Group> {
         &self.group
+    }
+
+    fn has_durable_steps(&self) -> bool {
+        if self.has_durable_steps.load(Ordering::Relaxed) {
+            return true;
+        }
+        let is_supported = self.group.namespace_level(&self.prefix) >= LEVEL_DURABLE_STEPS;
+        self.has_durable_steps.fetch_or(is_supported, Ordering::Relaxed) || is_supported
     }
 
     fn key(&self, row: RowKey) -> Key {
@@ -196,96 +205,10 @@ impl GroupStore {
     }
 }
 
-fn took_effect(reply: Reply) -> Result<bool, CommitError> {
-    match reply {
-        Reply::Done | Reply::Renewed { .. } => Ok(true),
-        Reply::Stale | Reply::UnknownTicket | Reply::NotYours | Reply::SessionExpired => Ok(false),
-        other => Err(refused(other)),
-    }
-}
-
-fn failed(fault: ExecuteError) -> CommitError {
-    match fault {
-        ExecuteError::NotExecuted(why) => CommitError::Unavailable { why: why.to_string() },
-        ExecuteError::OutcomeUnknown(why) => CommitError::OutcomeUnknown { why: why.to_string() },
-    }
-}
-
-/// What an answer that is none of the expected ones means.
-fn refused(reply: Reply) -> CommitError {
-    match reply {
-        Reply::Refused(Refusal::Superseded { op, found }) => {
-            CommitError::Superseded { op: op as usize, found }
-        }
-        Reply::Refused(Refusal::Fenced { holder }) => {
-            CommitError::Fenced { holder: holder.map(|holder| (holder.session, holder.fence)) }
-        }
-        Reply::Refused(Refusal::SessionExpired) | Reply::SessionExpired => {
-            CommitError::Fenced { holder: None }
-        }
-        Reply::Refused(Refusal::Full { op, limit }) => {
-            CommitError::TooLarge { op: op as usize, what: named(limit) }
-        }
-        Reply::Full(limit) => CommitError::TooLarge { op: 0, what: named(limit) },
-        other => CommitError::OutcomeUnknown {
-            why: format!("unexpected response from the cluster: {other:?}"),
-        },
-    }
-}
-
-fn named(limit: Limit) -> &'static str {
-    match limit {
-        Limit::TicketsPerQueue => "tickets in one queue",
-        Limit::Sessions => "live sessions",
-        Limit::IdempotencyKeys => "stored idempotency keys",
-        Limit::KeyBytes => "bytes of a key",
-        Limit::ValueBytes => "bytes of a value",
-        Limit::Prefixes => "namespaces",
-        Limit::OutboxEntries => "unsent replies of one chat",
-    }
-}
-
-/// Refuses keys that cannot stand for the same chat.
-fn check_rekey(from: &ChatKey, to: &ChatKey) -> Result<(), RekeyError> {
-    let why = if from.check().is_err() || to.check().is_err() {
-        "one of the chat keys is invalid"
-    } else if from.channel != to.channel {
-        "both keys must have the same channel"
-    } else if from.participant.is_some() != to.participant.is_some() {
-        "either both keys or neither must have a participant"
-    } else {
-        return Ok(());
-    };
-    Err(RekeyError::Keys { from: from.to_string(), to: to.to_string(), why })
-}
-
 /// The key of a user's row: `channel:participant`, or `channel:chat` in a chat between two.
 pub(crate) fn user_key(chat: &ChatKey) -> String {
     let who = chat.participant.as_ref().unwrap_or(&chat.chat);
     ChatKey::new(&chat.channel, who).to_string()
-}
-
-/// Refuses at the door what the machine would refuse after a round.
-fn check_sizes(ops: &[Op]) -> Result<(), CommitError> {
-    for (op, step) in ops.iter().enumerate() {
-        let (key, value) = match step {
-            Op::Put { row, value, .. } => (row.key.len(), value.len()),
-            Op::Delete { row, .. } => (row.key.len(), 0),
-            Op::Send { chat, send } => (chat.len().max(send.id.len()), send.body.len()),
-            Op::Post(message) => (message.chat.len().max(message.id.len()), message.body.len()),
-            Op::Acknowledge(_) | Op::Release(_) | Op::Keep { .. } => continue,
-            Op::Home { channel, lead } => {
-                (channel.len().max(lead.as_ref().map_or(0, String::len)), 0)
-            }
-        };
-        if key > KEY_BYTES_MAX {
-            return Err(CommitError::TooLarge { op, what: named(Limit::KeyBytes) });
-        }
-        if value > VALUE_BYTES_MAX {
-            return Err(CommitError::TooLarge { op, what: named(Limit::ValueBytes) });
-        }
-    }
-    Ok(())
 }
 
 #[async_trait]
@@ -306,6 +229,7 @@ impl Store for GroupStore {
         match feature {
             Feature::Entering => self.group.command_level() >= LEVEL_ENTERING,
             Feature::Version9 => self.group.command_level() >= 9,
+            Feature::DurableSteps => self.has_durable_steps(),
             _ => true,
         }
     }

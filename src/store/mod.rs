@@ -14,6 +14,8 @@
 mod backends;
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;
+mod deadline;
+mod errors;
 mod ext;
 mod files;
 mod group;
@@ -38,6 +40,7 @@ pub use memory::MemoryStore;
 
 pub use crate::group::file_records::FILE_DAYS;
 pub use crate::group::{BLOB_BYTES_MAX, BlobId};
+pub use crate::machine::chat_deadlines::KIND_DEADLINE;
 pub use crate::machine::{
     Admit, DeadLetter, Expect, JournalRecord, OutboxEntry, Outgoing, Row, TaskView as Task,
     UnsentReplies,
@@ -280,6 +283,14 @@ pub enum Feature {
     /// runs that version or a later one. Until then, a bot writes only data that older replicas can
     /// read.
     Version9,
+    /// The records of durable steps, and [deadlines](Op::set_deadline).
+    ///
+    /// A cluster supports them once every node and every live replica of the namespace supports protocol version 10,
+    /// and one of those replicas is a bot. From then on, the cluster rejects older replicas, so the answer never
+    /// returns to `false`. A remote store learns the answer when a coordinator opens a session over its connection.
+    ///
+    /// A store that wraps another forwards the answer. Any other custom store must return `false`.
+    DurableSteps,
 }
 
 /// A lock acquired with [`Store::acquire_lock_fenced`].

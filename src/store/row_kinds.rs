@@ -7,6 +7,7 @@
 use sha2::{Digest, Sha256};
 
 use super::{Expect, Op, user_key};
+use crate::machine::chat_deadlines::DEADLINE_ROWS;
 use crate::machine::files::FILE_ROWS;
 use crate::types::{ChatKey, RowKey, Table};
 
@@ -66,6 +67,8 @@ row_kinds! {
     USER_STATE = ("user", "", Owner::Table(Table::User));
     CONVERSATIONS = ("conversation", "", Owner::Table(Table::Checkpoint));
     CHAT_STATE = ("chat", "", Owner::Table(Table::Chat));
+    /// The time at which the state machine sends the chat a message. See [`Op::set_deadline`].
+    DEADLINES = ("deadline", DEADLINE_ROWS, Owner::Table(Table::Kv));
     REPLIES = ("replies", "", Owner::Outbox);
     DEAD_LETTERS = ("dead_letters", "", Owner::DeadLetters);
 

@@ -237,7 +237,10 @@ async fn use_every_feature(bot: &Bot, user: &ScriptedUser) -> Value {
         "News.",
     );
     news.per_second(1).await.unwrap();
-    export_when(&handle, chat, |export| export.get(last).is_some()).await
+    export_when(&handle, chat, |export| export.get(last).is_some()).await;
+    let deadline = Op::set_deadline(chat, bot.store().now_ms() + DAY.as_millis() as u64);
+    bot.store().commit(Authority::Nobody, vec![deadline]).await.unwrap();
+    handle.export(chat).await.unwrap()
 }
 
 /// Returns the names of the kinds that the source declares as belonging to a chat or a user.

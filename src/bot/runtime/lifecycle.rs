@@ -90,6 +90,7 @@ impl Lifecycle {
         *self.listener.lock() = Some(task::spawn(listening(runtime.clone(), events)));
         // With durability every message has a ticket in the log, and nothing stays held.
         runtime.coordinator.keep_turns(runtime.sticky.filter(|_| !runtime.durable));
+        runtime.coordinator.declare_bot();
         runtime.coordinator.open().await?;
         runtime.scheduler.open().await?;
         if runtime.durable {

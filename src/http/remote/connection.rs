@@ -308,7 +308,10 @@ impl Connection {
 
 /// Whether this opens a session whose updates the bot needs.
 fn opens_replica(command: &Command) -> bool {
-    matches!(command, Command::OpenSession { kind: SessionKind::Replica, .. })
+    matches!(
+        command,
+        Command::OpenSession { kind: SessionKind::Replica | SessionKind::DeclaredReplica(_), .. }
+    )
 }
 
 /// Whether only nodes and operators may ask for this.
@@ -318,6 +321,7 @@ fn is_internal(command: &Command) -> bool {
         | Command::ForProcess { .. }
         | Command::DeclareDead { .. }
         | Command::RaiseLevel { .. }
+        | Command::FireDeadlines
         | Command::SetLimits { .. } => true,
         Command::Keyed { command, .. } => is_internal(command),
         Command::Admit { cursor, .. } => cursor.as_deref().is_some_and(is_internal),
@@ -345,9 +349,19 @@ fn execute(
                 group.execute_by(command, latest, deadline).await
             }
         };
-        (id, Some(ServerMessage::Executed(answer)))
+        (id, Some(ServerMessage::Executed(answer.and_then(explain_outdated))))
     }
     .boxed()
+}
+
+/// Replaces [`Reply::Outdated`] with an error that every released bot can decode and logs.
+fn explain_outdated(reply: Reply) -> Result<Reply, ExecuteError> {
+    let Reply::Outdated { needs } = reply else { return Ok(reply) };
+    let why = format!(
+        "this bot's namespace requires protocol version {needs}, and this bot is older and would \
+         damage its conversations; rebuild the bot with the Botmesh version that the nodes run"
+    );
+    Err(ExecuteError::NotExecuted(Unavailable::NotServing { why }))
 }
 
 /// Runs a query. Of rows it returns one page.

@@ -76,6 +76,10 @@ impl SessionFeed {
                 return vec![SessionUpdate::Ended(session, EndReason::Expired)];
             };
             let mut updates = vec![SessionUpdate::SnapshotBegin(session)];
+            if machine.program(session).is_some() {
+                let level = machine.namespace_level(&view.prefix);
+                updates.push(SessionUpdate::NamespaceLevel(view.prefix.clone(), level));
+            }
             for (ticket, queue, grant) in machine.tickets_of(session) {
                 let details =
                     grant.and_then(|grant| grant_details(machine, session, &queue, ticket, grant));
@@ -118,6 +122,9 @@ impl SessionFeed {
             }
             Effect::DeadLettered { prefix, chat, ticket, id } => {
                 SessionUpdate::DeadLettered { prefix, chat, ticket, id }
+            }
+            Effect::NamespaceLevel { prefix, level, .. } => {
+                SessionUpdate::NamespaceLevel(prefix, level)
             }
             Effect::Replied { .. }
             | Effect::RowChanged(_)

@@ -10,6 +10,7 @@ use proptest_state_machine::{ReferenceStateMachine, StateMachineTest, prop_state
 
 use super::kit::*;
 use super::model::Model;
+use crate::machine::chat_deadlines::deadline_row;
 use crate::machine::paged::tests::FakeFile;
 use crate::machine::*;
 use crate::types::*;
@@ -139,9 +140,31 @@ fn processes() -> impl Strategy<Value = ProcessToken> {
     (0..6_u128).prop_map(ProcessToken)
 }
 
+fn programs() -> impl Strategy<Value = Program> {
+    any::<bool>().prop_map(|is_bot| Program { level: LEVEL, is_bot })
+}
+
+/// Commands on programs and deadlines.
+fn deadlines(model: &Model) -> BoxedStrategy<Command> {
+    let rows = || select(&CHATS[..]).prop_map(|chat| deadline_row(&p(), chat));
+    let commit = |op| Command::Commit { by: Authority::Nobody, ops: vec![op] };
+    prop_oneof![
+        4 => (rows(), 0..model.now_ms + 500).prop_map(move |(row, due_ms)| {
+            let value = due_ms.to_string().into_bytes();
+            commit(Op::Put { row, value, expect: Expect::Any, ttl_ms: None })
+        }),
+        1 => rows().prop_map(move |row| commit(Op::Delete { row, expect: Expect::Any })),
+        3 => Just(Command::FireDeadlines),
+        2 => (sessions(model), programs())
+            .prop_map(|(session, program)| Command::DeclareProgram { session, program }),
+    ]
+    .boxed()
+}
+
 /// Commands on sessions, queues and locks.
 fn turns(model: &Model) -> BoxedStrategy<Command> {
-    let kinds = select(&[SessionKind::Replica, SessionKind::Replica, SessionKind::Remote][..]);
+    let undeclared = select(&[SessionKind::Replica, SessionKind::Remote][..]);
+    let kinds = prop_oneof![undeclared, programs().prop_map(SessionKind::DeclaredReplica)].boxed();
     let open = (kinds, select(&["n1", "n2", ""][..]), 0..2_000_u64);
     let open_again = open.clone();
     let seqs = prop_oneof![2 => Just(None), 1 => (0..4_u64).prop_map(Some)];
@@ -243,7 +266,7 @@ fn commands(model: &Model) -> BoxedStrategy<Command> {
     let bounds = (1..=6_u32, 1..=2_u32).prop_map(|(dedupe_ids_max, idle_keys_max)| {
         Command::SetLimits { limits: Limits { dedupe_ids_max, idle_keys_max, ..limits() } }
     });
-    prop_oneof![27 => plain(), 3 => keyed, 1 => bounds].boxed()
+    prop_oneof![27 => plain(), 3 => keyed, 5 => deadlines(model), 1 => bounds].boxed()
 }
 
 /// At the newest level, or at the lowest.
@@ -321,6 +344,13 @@ impl<const NEWEST: bool> Subject<NEWEST> {
         }
         for life in &model.sessions {
             assert_eq!(machine.process_of(life.id), life.process);
+            assert_eq!(machine.program(life.id), life.program);
+        }
+        assert_eq!(machine.namespace_level(&p()), model.level);
+        for key in ["a", "b", "c", "r", "s"].map(|chat| deadline_row(&p(), chat)) {
+            let kept = model.rows.iter().find(|kept| kept.key == key);
+            let found = machine.row(&key).map(|row| (row.revision, row.value));
+            assert_eq!(found, kept.map(|kept| (kept.revision, kept.value.clone())));
         }
         let lives: Vec<_> = machine.sessions().iter().map(|s| (s.session, s.kind, s.seq)).collect();
         assert!(lives.into_iter().eq(model.sessions.iter().map(|s| (s.id, s.kind, s.seq))));

@@ -17,6 +17,7 @@ pub(crate) struct Life {
     pub(crate) seq: u64,
     lock: Option<QueueKey>,
     pub(crate) process: Option<ProcessToken>,
+    pub(crate) program: Option<Program>,
 }
 
 #[derive(Clone, Debug)]
@@ -61,6 +62,8 @@ pub(crate) struct Job {
 pub(crate) struct Model {
     /// Whether it does as a group at the newest level does, or at the lowest.
     pub(crate) newest: bool,
+    /// The namespace's protocol version.
+    pub(crate) level: u32,
     pub(crate) limits: Limits,
     pub(crate) now_ms: u64,
     pub(crate) fence: u64,
@@ -104,6 +107,7 @@ impl Model {
     pub(crate) fn new(limits: Limits, newest: bool) -> Self {
         Self {
             newest,
+            level: 1,
             limits,
             now_ms: 1_000,
             fence: 0,
@@ -146,7 +150,7 @@ impl Model {
         match command {
             Command::Noop => Reply::Done,
             Command::OpenSession { kind, replica, lease_ms, .. } => {
-                self.open(*kind, replica, *lease_ms)
+                self.open_declared(*kind, replica, *lease_ms)
             }
             Command::RenewSession { session, seq } => self.renew(*session, *seq),
             Command::CloseSession { session } | Command::GiveUpSession { session } => {
@@ -225,6 +229,8 @@ impl Model {
                 self.let_go();
                 Reply::Done
             }
+            Command::DeclareProgram { session, program } => self.declare(*session, *program),
+            Command::FireDeadlines => self.fire(),
             Command::Rekey { from, to, keep_new, .. } => self.rekey(from, to, *keep_new),
         }
     }
@@ -255,11 +261,12 @@ impl Model {
             seq: 0,
             lock: None,
             process: None,
+            program: None,
         });
         Some(id)
     }
 
-    fn open(&mut self, kind: SessionKind, replica: &str, lease_ms: u64) -> Reply {
+    pub(crate) fn open(&mut self, kind: SessionKind, replica: &str, lease_ms: u64) -> Reply {
         let lease_ms = lease_ms.max(self.limits.lease_ms_min).min(self.limits.lease_ms_max);
         let Some(session) = self.begin(kind, replica, lease_ms) else {
             return Reply::Full(Limit::Sessions);
@@ -362,6 +369,7 @@ impl Model {
 
     fn end_all(&mut self, sessions: &[Incarnation], died: bool) -> Reply {
         self.sessions.retain(|life| !sessions.contains(&life.id));
+        self.raise();
         // As the sessions go, and for each of them as its tickets stand.
         let owned = |session: &Incarnation| {
             let session = Some(*session);

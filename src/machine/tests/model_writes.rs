@@ -255,7 +255,9 @@ impl Model {
         };
         let moving = ids(self, true);
         let room = self.limits.tickets_per_queue_max as usize;
-        if moving.len() + self.line(&new).count() > room {
+        // A deadline can overfill the new key's queue.
+        let has_queue = self.line(&old).count() > 0 || self.last.iter().any(|last| last.0 == old);
+        if has_queue && moving.len() + self.line(&new).count() > room {
             return Reply::Full(Limit::TicketsPerQueue);
         }
         let at = |model: &Self, name| model.rows.iter().position(|kept| kept.key == row(name));
@@ -270,6 +272,7 @@ impl Model {
                 self.rows.push(KeptFence { key: row(to), revision, ..moved });
             }
         }
+        self.move_deadline(from, to);
         for id in ids(self, false) {
             self.leave(id);
         }

@@ -3,14 +3,14 @@
 //! Problem: the nodes of a group are upgraded one after another. A command that an older program does
 //! not know would stop it, with its vote. Idea: every request and answer between nodes says, in an
 //! HTTP header that older programs pass over, what *level* of commands its program knows. The leader
-//! raises the group's agreed level (see [`crate::machine`]) once every voter has said that it knows
+//! raises the group's agreed level (see [`crate::machine`]) once every node has said that it knows
 //! more. Where one holds the group back, the leader says which, so that any node can name it.
 //!
 //! Invariants:
 //! * A voter that has said nothing knows the lowest level. What a process said is forgotten when
 //!   another answers in its place: whoever comes back may have come back with an older program.
-//! * The level is raised under [`Member::change`], over the voters of the membership in effect, both
-//!   halves of a joint one; and no learner becomes a voter that is below it.
+//! * The level is raised under [`Member::change`], over all nodes of the membership in effect, learners
+//!   included; and no learner becomes a voter that is below it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -102,7 +102,7 @@ impl Member {
     }
 }
 
-/// While this node leads: raises the agreed level to what every voter knows, or says who does not.
+/// While this node leads: raises the agreed level to what every node knows, or says who does not.
 pub(crate) async fn tend(member: Arc<Member>) {
     let levels = &member.peers.levels;
     let mut metrics = member.raft.server_metrics();
@@ -123,8 +123,7 @@ pub(crate) async fn tend(member: Arc<Member>) {
             }
             continue;
         }
-        let membership = member.membership();
-        let least = levels.least(member.id(), membership.membership().voter_ids());
+        let least = oldest_node(&member);
         if least.is_some_and(|least| least.level > agreed) {
             held = None;
             levels.hold_back(None);
@@ -153,13 +152,17 @@ pub(crate) async fn tend(member: Arc<Member>) {
     }
 }
 
-/// Raises the level as far as every voter goes.
+/// Returns the node with the lowest protocol version. Learners count, because they apply the log and run bots.
+fn oldest_node(member: &Member) -> Option<Lag> {
+    let membership = member.membership();
+    member.peers.levels.least(member.id(), membership.membership().nodes().map(|(id, _)| *id))
+}
+
+/// Raises the level as far as every node goes.
 async fn raise(member: &Member) {
     let _one_at_a_time = member.change.lock().await;
     // Another change may have been under way.
-    let membership = member.membership();
-    let least = member.peers.levels.least(member.id(), membership.membership().voter_ids());
-    let Some(level) = least.map(|least| least.level) else { return };
+    let Some(level) = oldest_node(member).map(|least| least.level) else { return };
     if level <= member.command_level() {
         return;
     }

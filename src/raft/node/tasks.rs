@@ -26,6 +26,8 @@ const EXPIRE_WITHIN: Duration = Duration::from_secs(5);
 const ENDING_LOOK: Duration = Duration::from_millis(50);
 /// How often a node checks for replies that wait to be archived.
 const ARCHIVE_CHECK: Duration = Duration::from_secs(1);
+/// How often a node checks for an earlier chat deadline.
+const DEADLINE_CHECK: Duration = Duration::from_millis(200);
 /// How long a quorum may be missing before it is said, and how often it is said again.
 const QUORUM_GRACE: Duration = Duration::from_secs(2);
 const QUORUM_AGAIN: Duration = Duration::from_secs(10);
@@ -39,6 +41,7 @@ pub(crate) fn spawn(inner: &Arc<NodeState>, member: &Arc<Member>) {
         Box::pin(follow_changes(inner.clone(), member.clone())),
         Box::pin(finish_endings(member.clone())),
         Box::pin(finish_archiving(member.clone())),
+        Box::pin(fire_deadlines(member.clone())),
         Box::pin(watch_quorum(member.clone())),
         Box::pin(catch_up(member.clone())),
         Box::pin(change::tend(member.clone())),
@@ -130,6 +133,27 @@ async fn finish_archiving(member: Arc<Member>) {
             let deadline = member.clock.now() + EXPIRE_WITHIN;
             if member.proposals.execute(Command::Noop, None, deadline).await.is_ok() {
                 pause = Duration::from_millis(BACKLOG_STEP_MS);
+            }
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Fires the deadlines of chats when they are due, while this node is the leader.
+async fn fire_deadlines(member: Arc<Member>) {
+    loop {
+        let mut pause = DEADLINE_CHECK;
+        if member.leader() == Leader::Here
+            && let Some(due_ms) = member.state.read(Machine::next_deadline_ms)
+        {
+            // The state machine's own time stands still between entries.
+            let left = Duration::from_millis(due_ms.saturating_sub(member.stamp_ms()));
+            let deadline = member.clock.now() + EXPIRE_WITHIN;
+            if !left.is_zero() {
+                pause = pause.min(left);
+            } else if member.proposals.execute(Command::FireDeadlines, None, deadline).await.is_ok()
+            {
+                continue;
             }
         }
         tokio::time::sleep(pause).await;

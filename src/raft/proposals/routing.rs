@@ -25,10 +25,14 @@ pub(crate) fn lane_of(command: &Command) -> u16 {
         | Command::ExpireSession { .. }
         | Command::RenewLock { .. }
         | Command::DeclareDead { .. } => return LEASE_LANE,
-        Command::Noop | Command::RaiseLevel { .. } | Command::SetLimits { .. } => {}
+        Command::Noop
+        | Command::RaiseLevel { .. }
+        | Command::SetLimits { .. }
+        | Command::FireDeadlines => {}
         Command::OpenSession { prefix, replica, .. } => (prefix, replica).hash(&mut hasher),
         Command::CloseSession { session }
         | Command::GiveUpSession { session }
+        | Command::DeclareProgram { session, .. }
         | Command::TakeTicket { session, .. }
         | Command::Release { session, .. }
         | Command::ReleaseQueue { session, .. }
