@@ -1,5 +1,6 @@
 //! What goes wrong in a bot, typed by what its author can do about it.
 
+mod retry_after;
 mod runtime;
 
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use crate::coordinator::error::{CoordinationError, LostReason};
 use crate::provider::SendError;
 use crate::store::{CommitError, StoreError};
 
+pub use retry_after::RetryAfter;
 pub use runtime::RuntimeError;
 
 /// A boxed error. Handlers and steps can fail with any error type.
@@ -274,7 +276,7 @@ pub enum Fault {
         /// The duplicate name.
         flow: String,
     },
-    /// A flow has no steps, or has two steps with the same name.
+    /// A flow has no steps, two steps with the same name, or a step timeout of zero.
     #[error("flow {flow:?}: {why}")]
     FlowSteps {
         /// The flow's name.

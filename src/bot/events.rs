@@ -188,6 +188,10 @@ fn trace(event: &Event) {
         Event::Follower { name, reason } => {
             tracing::info!(%name, ?reason, "this replica is on standby for a provider")
         }
+        Event::LeaseLost { key, reason: reason @ LostReason::Settled } => tracing::warn!(
+            key = %shown(key), ?reason,
+            "a handler or step lost its turn because it exceeded its step_timeout"
+        ),
         Event::LeaseLost { key, reason } => {
             let named = ["session", "provider:", "job:", "broadcast:"];
             let plain = named.iter().any(|name| key.starts_with(name));

@@ -141,7 +141,7 @@ pub use conversation::{
 pub use coordination::Coordination;
 pub use delivery::undelivered::Undelivered;
 pub use error::{
-    BotError, BoxError, BuildError, ConvoError, EnterError, Fault, ReplyError, Result,
+    BotError, BoxError, BuildError, ConvoError, EnterError, Fault, ReplyError, Result, RetryAfter,
     RuntimeError, SharedError, UserError,
 };
 pub use events::{Event, Events, FollowReason, HandoverOutcome, Interruption};

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+use std::time::Duration;
 
 use regex::Regex;
 
@@ -66,6 +67,9 @@ pub enum Route {
     WithPerson,
     /// Matches the inner route even during a conversation. See [`Route::anywhere`].
     Anywhere(Box<Route>),
+    /// Matches the inner route, and limits how long its handler may run. See
+    /// [`Route::step_timeout`].
+    StepTimeout(Box<Route>, Duration),
 }
 
 /// A message predicate, created by [`Route::when`]. A predicate equals only its own clones.
@@ -137,6 +141,29 @@ impl Route {
         }
     }
 
+    /// Sets how long this route's handler may run. Defaults to the bot's
+    /// [`step_timeout`](crate::bot::Coordination::step_timeout), and can be longer or shorter.
+    ///
+    /// The limit does not apply to hooks, or to a flow that the handler enters. A zero duration makes
+    /// [`BotBuilder::build`](crate::BotBuilder::build) fail.
+    #[doc(alias("timeout", "within"))]
+    #[must_use]
+    pub fn step_timeout(self, timeout: Duration) -> Self {
+        Self::StepTimeout(Box::new(self), timeout)
+    }
+
+    /// Separates the pattern from the step timeout. The other private methods expect such a pattern.
+    pub(crate) fn split(self) -> (Self, Option<Duration>) {
+        match self {
+            Self::StepTimeout(route, timeout) => (route.split().0, Some(timeout)),
+            Self::Anywhere(route) => {
+                let (route, timeout) = route.split();
+                (route.anywhere(), timeout)
+            }
+            route => (route, None),
+        }
+    }
+
     /// The route without [`Route::anywhere`].
     fn plain(&self) -> &Self {
         match self {
@@ -192,9 +219,12 @@ impl Route {
             Self::Choice(id) => message.choice().is_some_and(|choice| choice.id == *id),
             Self::FirstContact => is_first,
             Self::When(predicate) => (predicate.0)(message),
-            Self::Text(_) | Self::Words(_) | Self::Any | Self::Anywhere(_) | Self::WithPerson => {
-                false
-            }
+            Self::Text(_)
+            | Self::Words(_)
+            | Self::Any
+            | Self::Anywhere(_)
+            | Self::WithPerson
+            | Self::StepTimeout(..) => false,
         }
     }
 }
@@ -231,6 +261,7 @@ impl fmt::Display for Route {
             Self::When(_) => write!(f, "a custom predicate"),
             Self::WithPerson => write!(f, "a chat handed off to a human"),
             Self::Anywhere(route) => write!(f, "{route}, anywhere"),
+            Self::StepTimeout(route, _) => write!(f, "{route}"),
         }
     }
 }
@@ -251,6 +282,7 @@ impl From<String> for Route {
 pub(crate) struct Routed {
     pub(crate) route: Route,
     pub(crate) handler: Box<dyn AnyHandler>,
+    pub(crate) step_timeout: Option<Duration>,
     regex: Option<Regex>,
     words: Vec<Word>,
 }
@@ -276,13 +308,14 @@ pub(crate) struct Routes(Vec<Routed>);
 impl Routes {
     pub(crate) fn new(routes: Vec<(Route, Box<dyn AnyHandler>)>) -> Self {
         let ready = |(route, handler): (Route, Box<dyn AnyHandler>)| {
+            let (route, step_timeout) = route.split();
             let regex = match route.plain() {
                 // `BotBuilder::build` refuses one that is none.
                 Route::Regex(pattern) => Regex::new(pattern).ok(),
                 _ => None,
             };
             let words = route.simple_words();
-            Routed { route, handler, regex, words }
+            Routed { route, handler, step_timeout, regex, words }
         };
         Self(routes.into_iter().map(ready).collect())
     }

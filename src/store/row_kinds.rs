@@ -108,6 +108,8 @@ row_kinds! {
     FILES = ("files", FILE_ROWS, Owner::Bot);
     BROADCASTS = ("broadcast_progress", "botmesh.broadcast/", Owner::Bot);
     BROADCAST_EDITS = ("broadcast_edits", "botmesh.broadcast-edited/", Owner::Bot);
+    /// The earliest time of the next attempt at a message or job. It names no chat, and expires at that time.
+    RETRY_DELAYS = ("retry_delays", "botmesh.retry/", Owner::Bot);
     SHARED_STATE = ("shared", "botmesh.shared/", Owner::Bot);
     CURSORS = ("cursors", "botmesh.cursor:", Owner::Bot);
     WEBCHAT = ("webchat", "botmesh.webchat/", Owner::Bot);

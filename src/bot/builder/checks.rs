@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{BotBuilder, Carriers};
 use crate::bot::conversation::flow::AnyFlow;
@@ -11,6 +12,8 @@ use crate::clock::SystemClock;
 use crate::content::{Platform, fit};
 use crate::provider::Provider;
 use crate::store::Feature;
+
+const ZERO_TIMEOUT: &str = "step_timeout is zero; use a duration greater than zero";
 
 impl BotBuilder {
     pub(super) fn check_providers(
@@ -65,6 +68,9 @@ impl BotBuilder {
                 let why = "the flow has no steps; add at least one".to_owned();
                 faults.push(Fault::FlowSteps { flow: name.to_owned(), why });
             }
+            if flow.plan.step_timeout == Some(Duration::ZERO) {
+                faults.push(Fault::FlowSteps { flow: name.to_owned(), why: ZERO_TIMEOUT.into() });
+            }
             if flows.insert(name, flow.clone()).is_some() {
                 faults.push(Fault::FlowTwice { flow: name.to_owned() });
             }
@@ -75,7 +81,11 @@ impl BotBuilder {
     pub(super) fn check_routes(&self, faults: &mut Vec<Fault>) {
         let mut seen = HashSet::new();
         for (route, _) in &self.routes {
-            if !seen.insert(route) {
+            let (route, step_timeout) = route.clone().split();
+            if step_timeout == Some(Duration::ZERO) {
+                faults.push(Fault::Route { route: route.to_string(), why: ZERO_TIMEOUT.into() });
+            }
+            if !seen.insert(route.clone()) {
                 faults.push(Fault::RouteTwice { route: route.to_string() });
             }
             if let Some(why) = route.fault() {

@@ -54,6 +54,8 @@ pub(crate) struct FlowOptions {
     /// What is said when that time is over.
     pub(crate) timeout_text: Option<String>,
     pub(crate) version: u32,
+    /// How long each step may run. `None` selects the bot's limit.
+    pub(crate) step_timeout: Option<Duration>,
 }
 
 impl FlowOptions {
@@ -67,6 +69,7 @@ impl FlowOptions {
             timeout: None,
             timeout_text: None,
             version: 1,
+            step_timeout: None,
         }
     }
 
@@ -181,6 +184,18 @@ impl<S: State> Flow<S> {
     #[must_use]
     pub fn say_on_timeout(self, text: impl Into<String>) -> Self {
         self.timeout_message(text)
+    }
+
+    /// Sets how long each step of this flow may run. Defaults to the bot's
+    /// [`step_timeout`](crate::bot::Coordination::step_timeout), and can be longer or shorter.
+    ///
+    /// The time restarts after each answer, and waiting for an answer does not count; see
+    /// [`Flow::timeout`] for that. A zero duration makes
+    /// [`BotBuilder::build`](crate::BotBuilder::build) fail.
+    #[must_use]
+    pub fn step_timeout(mut self, timeout: Duration) -> Self {
+        self.plan.step_timeout = Some(timeout);
+        self
     }
 
     /// Sets the flow's version. Defaults to 1.

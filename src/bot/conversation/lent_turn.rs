@@ -1,5 +1,6 @@
 //! What a conversation may ask of the turn it is lent.
 
+use std::any::Any;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
@@ -16,7 +17,7 @@ use crate::types::{ChatKey, Message};
 
 /// See the module. Implemented by [`Scope`](crate::bot::turn::scope::Scope).
 #[async_trait]
-pub(crate) trait LentTurn: Rows {
+pub(crate) trait LentTurn: Rows + Any {
     /// Whether it may still act.
     fn check(&self) -> Result<(), LostReason>;
 

@@ -144,6 +144,10 @@ async fn sending(services: Arc<Services>, room: String, wake: Arc<Notify>) {
 /// a shutdown or a drain, because no replica receives the provider's messages in the meantime.
 async fn left_to_others(services: &Services, provider: &str, priority: Priority) {
     if priority == Priority::Reply || !services.coordinated {
+        services.reached(Phase::Leaving).await;
+        if services.leaves_replies(provider) {
+            return;
+        }
         return services.reached(Phase::Cutting).await;
     }
     let is_elected = services.leads.borrow().contains_key(provider);
@@ -314,7 +318,7 @@ async fn send(
     (tries, place): (&mut Tries, &mut Place),
     backlog: &TrackedRoom<'_>,
 ) -> Sent {
-    if services.phase() >= Phase::Cutting {
+    if services.phase() >= Phase::Cutting || services.leaves_replies(provider.id()) {
         return Sent::Lost;
     }
     let (participant, text, content) = ContentBody::decode(&entry.body).into_parts();

@@ -11,6 +11,17 @@ use crate::store::{CommitError, StoreError};
 const AGAIN: &str =
     "if durability is on, the message is retried, and dead-lettered if its last attempt fails";
 
+/// Returns how to raise a step timeout.
+fn raise_timeout(is_default: bool) -> &'static str {
+    match is_default {
+        true => {
+            "raise the step_timeout setting (--step-timeout), or override it with \
+             Route::step_timeout or Flow::step_timeout"
+        }
+        false => "raise the limit that is set with Route::step_timeout or Flow::step_timeout",
+    }
+}
+
 /// An error reported by [`Event::Error`](crate::bot::Event::Error). None of these errors stops the
 /// bot.
 ///
@@ -62,6 +73,26 @@ pub enum RuntimeError {
         attempt: u32,
         /// The panic message.
         what: String,
+    },
+    /// A handler or a step was canceled because it ran longer than its step timeout. With
+    /// durability, the message is retried.
+    #[error(
+        "{place} was canceled for {chat} (attempt {attempt}) because it exceeded the step timeout \
+         of {limit:?}; {}; {AGAIN}",
+        raise_timeout(*.is_default)
+    )]
+    #[non_exhaustive]
+    TimedOut {
+        /// The chat key.
+        chat: String,
+        /// The code that timed out: `handler …` or `step … of flow …`.
+        place: String,
+        /// The attempt number, starting at 1.
+        attempt: u32,
+        /// The step timeout that applied.
+        limit: Duration,
+        /// Whether the limit is the bot's step timeout, and not that of a route or flow.
+        is_default: bool,
     },
     /// A journaled message could not be decoded.
     #[error("failed to decode message {id} in {chat}: {why}; it will be dead-lettered")]

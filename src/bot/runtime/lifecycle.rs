@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use tokio::task::JoinHandle;
 
-use super::eviction;
 use super::transports::{leading, providing};
+use super::{eviction, slow_stop};
 use crate::bot::delivery::admission;
 use crate::bot::delivery::admission::BotInbox;
 use crate::bot::error::BotError;
@@ -141,7 +141,12 @@ impl Lifecycle {
         runtime.pulse.rest();
         runtime.tasks.close();
         let mut blocks = false;
-        if tokio::time::timeout(runtime.stop_within, runtime.tasks.wait()).await.is_err() {
+        let ended = tokio::select! {
+            biased;
+            ended = tokio::time::timeout(runtime.stop_within, runtime.tasks.wait()) => ended,
+            never = slow_stop::transfer(runtime) => match never {},
+        };
+        if ended.is_err() {
             runtime.phase.send_replace(Phase::Cutting);
             blocks = tokio::time::timeout(CUT_WAIT, runtime.tasks.wait()).await.is_err();
             if blocks {

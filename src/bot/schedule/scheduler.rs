@@ -18,15 +18,15 @@ use super::Scheduled;
 use super::job::{NextOccurrence, OccurrenceAction};
 use super::tick::Tick;
 use crate::bot::delivery::send::back_off;
-use crate::bot::error::{Result, RuntimeError};
+use crate::bot::error::{Result, RetryAfter, RuntimeError};
 use crate::bot::events::Event;
 use crate::bot::handle::BotHandle;
-use crate::bot::services::Phase;
+use crate::bot::services::{Phase, retry_delay};
 use crate::bot::turn::run_step::{Driven, poll};
 use crate::bot::turn::runtime::Runtime;
 use crate::clock::{BootInstant, ended};
 use crate::coordinator::error::LostReason;
-use crate::store::{Claim, CommitError, Task};
+use crate::store::{Authority, Claim, CommitError, Consistency, Task};
 use crate::types::{Fence, Incarnation};
 
 /// Longest wait without a look at the time of day: a clock that was put right is followed.
@@ -55,12 +55,18 @@ pub(crate) async fn local(runtime: Arc<Runtime>, scheduled: Arc<Scheduled>) {
             claim: None,
             posts: 0,
         };
-        match run(&runtime, &scheduled, tick, std::future::pending()).await {
-            Outcome::Done | Outcome::Lost => {}
-            Outcome::Failed(error) => runtime.events.error(None, error),
+        let delay = match run(&runtime, &scheduled, tick, std::future::pending()).await {
+            Outcome::Done | Outcome::Lost => None,
+            Outcome::Failed(error) => {
+                let delay = RetryAfter::requested_by(&error, runtime.clock.wall_ms());
+                runtime.events.error(None, error);
+                delay
+            }
             Outcome::Stopped => return,
-        }
-        due = scheduled.schedule.after(runtime.clock.wall_ms().max(due_ms));
+        };
+        // Such a job is not retried, so a delay skips occurrences.
+        let delay_ms = delay.unwrap_or_default().as_millis() as u64;
+        due = scheduled.schedule.after((runtime.clock.wall_ms() + delay_ms).max(due_ms));
     }
 }
 
@@ -246,6 +252,10 @@ impl Worker {
         let (runtime, due_ms) = (&self.runtime, task.due_ms);
         let due = async {
             reached(runtime, due_ms, |runtime| runtime.store.now_ms()).await;
+            if task.attempt > 0 {
+                let row = retry_delay::of_job(&self.id, due_ms);
+                retry_delay::wait(runtime, &row, Consistency::Linearizable).await;
+            }
             if let Some((held_ms, until)) = self.held_off
                 && held_ms == due_ms
             {
@@ -320,13 +330,17 @@ impl Worker {
         match run(&runtime, &scheduled, tick, self.lost(by)).await {
             Outcome::Done => self.finish(due_ms, by, self.after(next, due_ms)).await,
             Outcome::Failed(error) => {
+                let delay = RetryAfter::requested_by(&error, runtime.clock.wall_ms());
                 runtime.events.error(None, error);
                 if attempt >= scheduled.job.attempts {
                     return self.give_up(due_ms, by, attempt, next).await;
                 }
                 let wait = HOLD_OFF * 2_u32.saturating_pow(attempt.saturating_sub(1).min(10));
-                let until = runtime.clock.now() + wait.min(HOLD_OFF_MAX);
-                self.held_off = Some((due_ms, until));
+                let wait = wait.min(HOLD_OFF_MAX).max(delay.unwrap_or_default());
+                self.held_off = Some((due_ms, runtime.clock.now() + wait));
+                if let Some(delay) = delay {
+                    self.store_delay(due_ms, delay).await;
+                }
                 let back = || runtime.store.return_task(&self.id, due_ms, by);
                 self.until_answered(by, back).await
             }
@@ -337,6 +351,17 @@ impl Worker {
             }
             // The session's end frees the claim.
             Outcome::Stopped => Ok(()),
+        }
+    }
+
+    /// Makes the other replicas respect the delay that a failed run requested.
+    async fn store_delay(&self, due_ms: u64, delay: Duration) {
+        let put = retry_delay::put(&self.runtime, retry_delay::of_job(&self.id, due_ms), delay);
+        if let Err(error) = self.runtime.store.commit(Authority::Nobody, vec![put]).await {
+            tracing::warn!(
+                job = %self.scheduled.job, %error,
+                "failed to store a retry delay; another replica may retry the job earlier"
+            );
         }
     }
 

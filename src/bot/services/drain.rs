@@ -9,11 +9,14 @@
 //! * A transport's lead is given back after the last reply in its name, so that none is sent twice.
 //! * It ends with the process, or when it is taken back; the group knows nothing of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
+
 use crate::clock::BootInstant;
+use crate::types::TicketId;
 use crate::watch;
 
 /// The work that remains on a draining replica. See [`Bot::drain`](crate::Bot::drain).
@@ -41,6 +44,8 @@ pub(crate) struct Drain {
     // By provider. Counted without a lock, for every message is.
     pub(super) at_work: BTreeMap<String, Arc<AtomicUsize>>,
     pub(super) jobs: Arc<AtomicUsize>,
+    /// The messages that this replica has forwarded during its shutdown.
+    pub(crate) forwarded: Mutex<BTreeSet<TicketId>>,
 }
 
 /// Counts as work while it lives.
@@ -62,7 +67,12 @@ impl Drop for AtWork {
 impl Drain {
     pub(crate) fn new<'a>(providers: impl Iterator<Item = &'a String>) -> Self {
         let at_work = providers.map(|id| (id.clone(), Arc::default())).collect();
-        Self { refuses: watch::channel(None).0, at_work, jobs: Arc::default() }
+        Self {
+            refuses: watch::channel(None).0,
+            at_work,
+            jobs: Arc::default(),
+            forwarded: Mutex::default(),
+        }
     }
 
     /// A message of this channel is at work.

@@ -11,6 +11,7 @@
 //! | `send_state` | which chats are being sent to, and how far |
 //! | `backlog` | counts unsent replies, and warns about failing ones |
 //! | `gate` | applies the platform's rate limits, and lets urgent messages go first |
+//! | `retry_delay` | stores the delay that a failed attempt requested |
 //! | `recent` | recent sends, to which a late failure report can refer |
 
 pub(crate) mod backlog;
@@ -20,6 +21,7 @@ mod hand_on;
 pub(crate) mod intake;
 pub(crate) mod live_chats;
 pub(crate) mod recent;
+pub(crate) mod retry_delay;
 pub(crate) mod seen;
 pub(crate) mod send_state;
 
@@ -64,6 +66,8 @@ pub(crate) enum Phase {
     Open,
     /// Takes none; what runs may end.
     Closing,
+    /// Running work is slow to end, so other replicas take over everything else.
+    Leaving,
     /// What still runs is cut.
     Cutting,
 }
@@ -207,6 +211,15 @@ impl Services {
     pub(crate) fn connected(&self, provider: &str, connected: bool) {
         self.connected
             .send_if_modified(|all| all.insert(provider.to_owned(), connected) != Some(connected));
+    }
+
+    /// Returns `true` if a slow shutdown leaves this provider's replies to its next leader.
+    ///
+    /// The next leader treats a chat's first unsent reply as in doubt, so [`OnUnknown::Drop`] would lose that reply.
+    pub(crate) fn leaves_replies(&self, provider: &str) -> bool {
+        self.phase() == Phase::Leaving
+            && self.on_unknown == OnUnknown::Resend
+            && self.leads.borrow().contains_key(provider)
     }
 
     pub(crate) fn phase(&self) -> Phase {

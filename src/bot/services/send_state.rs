@@ -116,6 +116,14 @@ impl Sender {
         self.in_doubt.load(Ordering::Acquire)
     }
 
+    /// Returns `true` if a room of this provider has a running task, or a sent reply that is not recorded yet.
+    pub(crate) fn is_sending(&self, provider: &str) -> bool {
+        let is_its = |room: &String| room.split(':').next() == Some(provider);
+        // In this order, because a task notes its last reply before it ends.
+        let has_task = self.rooms.lock().keys().any(is_its);
+        has_task || self.unmarked.lock().keys().any(is_its)
+    }
+
     /// The task is about to look: what becomes ready after this makes it look again.
     pub(crate) fn looking(&self, room: &str) {
         if let Some(task) = self.rooms.lock().get_mut(room) {

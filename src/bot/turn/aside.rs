@@ -132,12 +132,15 @@ impl TurnRun {
     }
 
     pub(crate) async fn run_handler(&self, routed: &Routed, ctx: &mut Ctx) -> Result<(), End> {
+        self.scope.set_step_timeout(routed.step_timeout);
         let driven = {
             let mut running = routed.handler.call(ctx);
             let early = self.scope.clone();
             drive(&self.runtime, &self.scope, running.as_mut(), || false, early).await
         };
-        self.handled(&routed.route.to_string(), driven)
+        let handled = self.handled(&routed.route.to_string(), driven);
+        self.scope.set_step_timeout(None);
+        handled
     }
 
     /// Whether nobody has written here before this message. Noted with the message's id, so that it is

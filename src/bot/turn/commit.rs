@@ -11,10 +11,10 @@ use super::timers;
 use crate::bot::conversation::checkpoint;
 use crate::bot::conversation::checkpoint::Keeping;
 use crate::bot::delivery::send::back_off;
-use crate::bot::error::{EnterError, RuntimeError};
-use crate::bot::services::Phase;
+use crate::bot::error::{EnterError, RetryAfter, RuntimeError};
 use crate::bot::services::live_chats::{Held, Live, LiveRow};
 use crate::bot::services::send_state::Sender;
+use crate::bot::services::{Phase, retry_delay};
 use crate::coordinator::error::LostReason;
 use crate::provider::room;
 use crate::store::{CommitError, Expect, Op, Outgoing};
@@ -318,6 +318,7 @@ impl TurnRun {
     pub(crate) async fn failed(&self, error: RuntimeError) {
         // A defect is no outage: waiting does not mend it.
         let is_defect = matches!(error, RuntimeError::Panicked { .. });
+        let delay = RetryAfter::requested_by(&error, self.runtime.clock.wall_ms());
         self.runtime.events.error(Some(self.chat()), error);
         if self.scope.journaled().is_none() {
             // It does not come again, and what it said was said.
@@ -328,6 +329,10 @@ impl TurnRun {
         if known.is_some_and(|known| known.left <= 1) {
             return; // It was the last one.
         }
+        let unstored = match delay {
+            Some(delay) => Box::pin(self.store_delay(delay)).await.err(),
+            None => None,
+        };
         let at = usize::try_from(self.attempt).unwrap_or(usize::MAX).saturating_sub(1);
         let wait = match PAUSES.get(at) {
             _ if is_defect => PAUSES[0],
@@ -341,7 +346,7 @@ impl TurnRun {
         if pausing.is_ok() {
             self.places.lock().clear();
         }
-        let until = self.runtime.clock.now() + wait;
+        let until = self.runtime.clock.now() + wait.max(unstored.unwrap_or_default());
         tokio::select! {
             biased;
             () = self.runtime.clock.sleep_until(until) => {}
@@ -349,6 +354,19 @@ impl TurnRun {
             // Another replica need not wait.
             () = self.runtime.reached(Phase::Closing) => {}
         }
+    }
+
+    /// Stores the delay for the next attempt. If that fails, returns the delay, which this attempt then waits for.
+    async fn store_delay(&self, delay: Duration) -> Result<(), Duration> {
+        let row = retry_delay::of_message(self.scope.turn().ticket());
+        let written = self.written(&[retry_delay::put(&self.runtime, row, delay)]).await;
+        written.map(drop).map_err(|error| {
+            tracing::warn!(
+                chat = %self.scope.shown(), %error,
+                "failed to store a retry delay; another replica may retry the message earlier"
+            );
+            delay
+        })
     }
 
     /// Waits, but not past the turn's loss or the bot's end.

@@ -127,6 +127,7 @@ impl TurnRun {
 
     fn start(&self, live: Box<Live>, hooked: bool) -> Run {
         self.hold_for(&live.flow, &live.core);
+        self.scope.set_step_timeout(live.flow.plan.step_timeout);
         let progress = Progress {
             runtime: self.runtime.clone(),
             scope: self.scope.clone(),
@@ -197,6 +198,7 @@ impl TurnRun {
         match driven {
             Driven::Waits => End::Waits(live),
             Driven::Aborted(reason) => {
+                self.scope.report_timeout(reason, format!("step {step} of flow {flow}"));
                 core.interrupt(ConvoError::LeaseLost { chat: self.chat(), reason });
                 End::Lost(reason)
             }

@@ -34,6 +34,8 @@
 //! | `early_commit` | commits inside a long step |
 //! | `commit` | the one commit at the end |
 //! | `failure_notice` | notifies a user whose message was abandoned |
+//! | `forward` | forwards the messages that a stopping replica will not start |
+//! | `convo_context` | gives a step the handle, history, message and attempt of its turn |
 //! | `runtime` | the routes, hooks and flows that a turn runs |
 //! | `turn_loop` | takes granted turns and has them worked on |
 //! | `interrupted` | messages whose process ended are handled apart |
@@ -43,9 +45,11 @@
 pub(crate) mod aside;
 pub(crate) mod commit;
 pub(crate) mod converse;
+mod convo_context;
 pub(crate) mod early_commit;
 pub(crate) mod failure_notice;
 mod failures;
+pub(crate) mod forward;
 mod fragments;
 pub(crate) mod give_on;
 pub(crate) mod handoff;
@@ -113,6 +117,7 @@ impl TurnRun {
         let end = match self.hooks(self.hooked(&found), &mut ctx).await {
             Ok(Pass::On) => {
                 self.remember_user(&ctx);
+                self.scope.set_after_hooks(ctx.heard());
                 self.hear(found, &mut ctx, held).await
             }
             Ok(Pass::Stop) => End::Stopped(found.into_live()),
@@ -252,7 +257,10 @@ impl TurnRun {
                 source: source.into(),
             })),
             Driven::Panicked(panic) => Err(self.panicked(format!("handler {what}"), panic)),
-            Driven::Aborted(reason) => Err(End::Lost(reason)),
+            Driven::Aborted(reason) => {
+                self.scope.report_timeout(reason, format!("handler {what}"));
+                Err(End::Lost(reason))
+            }
             // It has nothing to wait at.
             Driven::Waits => Err(End::Over),
         }

@@ -96,7 +96,7 @@ pub(crate) async fn drive<T>(
         if now && flush.is_none() {
             (flush, holding) = (Some(early.clone().write()), true);
         }
-        let times_out_at = scope.step_started_at() + runtime.step_timeout;
+        let times_out_at = scope.step_started_at() + scope.step_timeout();
         tokio::select! {
             biased;
             reason = &mut lost => break Driven::Aborted(reason),
@@ -117,7 +117,7 @@ pub(crate) async fn drive<T>(
             }
             () = runtime.clock.sleep_until(times_out_at.min(flush_at)) => {
                 let now = runtime.clock.now();
-                if now >= scope.step_started_at() + runtime.step_timeout {
+                if now >= scope.step_started_at() + scope.step_timeout() {
                     break Driven::Aborted(LostReason::Settled);
                 }
                 if now >= flush_at {

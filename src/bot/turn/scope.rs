@@ -10,6 +10,7 @@
 mod buttons;
 mod handoff;
 mod reply;
+mod run_state;
 mod typing;
 
 use std::collections::VecDeque;
@@ -83,6 +84,7 @@ pub(crate) struct Scope {
     // sides are tasks' short critical sections.
     said: Mutex<Said>,
     typing: typing::Typing,
+    run: run_state::RunState,
 }
 
 struct Said {
@@ -104,6 +106,7 @@ impl Scope {
         turn: Turn,
         message: Message,
         cause: Cause,
+        attempt: u32,
     ) -> Arc<Self> {
         let escaped = percent_encoding::utf8_percent_encode(&message.id, ID_PART);
         // A turn that stayed has one ticket for many messages, and a timer speaks in the name of a
@@ -133,6 +136,7 @@ impl Scope {
             holding,
             said,
             typing,
+            run: run_state::RunState::new(attempt),
             pauses,
         })
     }
@@ -161,10 +165,6 @@ impl Scope {
             Stored::Known(Some(revision)) => Expect::Revision(revision),
             Stored::Unknown => Expect::Any,
         }
-    }
-
-    pub(crate) fn step_timeout(&self) -> Duration {
-        self.services.step_timeout
     }
 
     pub(crate) fn now(&self) -> BootInstant {
@@ -362,7 +362,7 @@ impl Scope {
 
     /// Returns when nothing more is to be sent under this turn.
     async fn over(&self) {
-        let until = self.now() + self.step_timeout();
+        let until = self.now() + self.services.step_timeout;
         tokio::select! {
             biased;
             _ = self.turn.lost() => {}

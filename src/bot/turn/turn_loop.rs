@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::forward::forward;
 use super::interrupted::{pause, share};
 use super::runtime::Runtime;
 use super::scope::{Cause, Scope};
 use super::state::TurnRun;
 use crate::bot::delivery::record::KIND_POST;
 use crate::bot::error::RuntimeError;
-use crate::bot::services::Phase;
+use crate::bot::services::{Phase, retry_delay};
 use crate::coordinator::{Interruptions, JournaledTurn, Ticket, Turn};
-use crate::store::JournalRecord;
+use crate::store::{Consistency, JournalRecord};
 use crate::task;
 use crate::types::{Message, hidden};
 
@@ -36,11 +37,8 @@ pub(crate) async fn journaled(runtime: Arc<Runtime>) {
         };
         let Some((permit, journaled)) = next else { return };
         runtime.intake.came(journaled.turn.ticket());
-        // One that was interrupted has lost an attempt.
-        if journaled.record.attempts > 0
-            && let Some(known) = runtime.coordinator.interruptions(&journaled.turn)
-        {
-            handle(runtime.clone(), journaled, known);
+        if journaled.record.attempts > 0 {
+            retry(runtime.clone(), journaled);
             continue;
         }
         let JournaledTurn { turn, record } = journaled;
@@ -109,7 +107,7 @@ pub(crate) async fn work(
     let (services, began) = (runtime.services.clone(), runtime.clock.now());
     let _at_work = services.drain.handles(&message.chat.channel);
     let mut held = runtime.chats.hold(&message.chat, began).await;
-    let scope = Scope::new(services.clone(), turn, message, cause);
+    let scope = Scope::new(services.clone(), turn, message, cause, attempt);
     let run = TurnRun { runtime, scope, attempt, places: permits.into() };
     tokio::select! {
         biased;
@@ -121,21 +119,24 @@ pub(crate) async fn work(
     services.activity.handled(now, now - began);
 }
 
-/// Handles a message that was interrupted, when its time has come, or gives it up.
-pub(crate) fn handle(runtime: Arc<Runtime>, journaled: JournaledTurn, known: Interruptions) {
+/// Handles a message again when its time has come, or abandons it if crashes have used up its attempts.
+fn retry(runtime: Arc<Runtime>, journaled: JournaledTurn) {
     let JournaledTurn { turn, record } = journaled;
-    let (chat, id, times) = (turn.key().to_string(), record.id.clone(), known.times);
-    if known.left == 0 {
-        // Dropping the turn returns the message, which makes it a dead letter.
-        let error = RuntimeError::Interrupted { chat: chat.clone(), id, times };
-        return runtime.events.error(Some(chat), error);
-    }
-    match times {
-        1 => tracing::debug!(%chat, %id, "retrying a message interrupted by a process exit"),
-        _ => tracing::warn!(
-            chat = %hidden(&chat), %id, times, left = known.left, pause = ?pause(times),
-            "several processes exited while handling this message; retrying it in isolation"
-        ),
+    let known = runtime.coordinator.interruptions(&turn);
+    if let Some(Interruptions { times, left }) = known {
+        let (chat, id) = (turn.key().to_string(), record.id.clone());
+        if left == 0 {
+            // Dropping the turn returns the message, which makes it a dead letter.
+            let error = RuntimeError::Interrupted { chat: chat.clone(), id, times };
+            return runtime.events.error(Some(chat), error);
+        }
+        match times {
+            1 => tracing::debug!(%chat, %id, "retrying a message interrupted by a process exit"),
+            _ => tracing::warn!(
+                chat = %hidden(&chat), %id, times, left, pause = ?pause(times),
+                "several processes exited while handling this message; retrying it in isolation"
+            ),
+        }
     }
     // Not one of the bot's tasks: a stop does not wait for what has not begun.
     task::spawn(async move {
@@ -145,23 +146,25 @@ pub(crate) fn handle(runtime: Arc<Runtime>, journaled: JournaledTurn, known: Int
             () = runtime.reached(Phase::Closing) => None,
             begun = begin(&runtime, &turn, known) => begun,
         };
-        let Some(permits) = begun else {
-            // To give it back would count an attempt that nobody made: it goes with the session.
-            turn.lost().await;
-            return;
-        };
+        let Some(permits) = begun else { return forward(&runtime, turn).await };
         runtime.tasks.spawn(journaled_turn(runtime.clone(), turn, record, permits));
     });
 }
 
-/// Waits until the message may be handled, and says that it is. `None` where its turn is lost.
+/// Waits until the message may be retried, and announces an interrupted one. Returns `None` if its turn is lost.
 async fn begin(
     runtime: &Runtime,
     turn: &Turn,
-    known: Interruptions,
+    known: Option<Interruptions>,
 ) -> Option<Vec<OwnedSemaphorePermit>> {
-    runtime.clock.sleep_until(runtime.clock.now() + pause(known.times)).await;
+    let how =
+        if runtime.fenced_store { Consistency::Under(turn) } else { Consistency::Linearizable };
+    retry_delay::wait(runtime, &retry_delay::of_message(turn.ticket()), how).await;
     // Neither semaphore is ever closed.
+    let Some(known) = known else {
+        return Some(vec![runtime.turns.clone().acquire_owned().await.ok()?]);
+    };
+    runtime.clock.sleep_until(runtime.clock.now() + pause(known.times)).await;
     let room = runtime.apart.room.clone().acquire_many_owned(share(known)).await.ok()?;
     let permit = runtime.turns.clone().acquire_owned().await.ok()?;
     runtime.coordinator.begin(turn).await.ok()?;

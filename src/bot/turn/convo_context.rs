@@ -1,0 +1,62 @@
+//! The methods of [`Convo`] that return the context of its turn.
+//!
+//! They are defined here because `conversation` is a lower layer than the types that they need.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use super::scope::Scope;
+use crate::bot::conversation::convo::Convo;
+use crate::bot::delivery::record::OWN_KINDS;
+use crate::bot::error::{ConvoError, Result};
+use crate::bot::handle::BotHandle;
+use crate::bot::people::history::PastMessage;
+use crate::types::{Fence, Message};
+
+impl<S> Convo<S> {
+    /// Returns the turn in which the step is running.
+    pub(crate) fn turn_scope(&self) -> Result<Arc<Scope>, ConvoError> {
+        let lent: Arc<dyn Any + Send + Sync> = self.core().scope()?;
+        Ok(lent.downcast().expect("only `Scope` implements `LentTurn`"))
+    }
+
+    /// Returns a handle to the bot that remains usable after this turn.
+    ///
+    /// Calls on the handle are repeated if the step runs again, unlike [`Convo::post`] and
+    /// [`Convo::remind`].
+    pub fn handle(&self) -> Result<BotHandle, ConvoError> {
+        Ok(BotHandle { services: self.turn_scope()?.services().clone() })
+    }
+
+    /// Returns the chat's recent messages, oldest first, excluding those of the current turn. The
+    /// list is empty unless [`keep_history`](crate::BotBuilder::keep_history) is set.
+    pub async fn history(&self) -> Result<Vec<PastMessage>> {
+        let (handle, chat) = (self.handle()?, self.chat()?);
+        Ok(handle.history(&chat).await?)
+    }
+
+    /// Returns the user's latest answer, or the message that started the flow if there is no answer
+    /// yet. The message includes any changes made by hooks.
+    ///
+    /// Returns `None` if the step is running without a message from the user, for example after
+    /// [`BotHandle::enter`]. If a step is resumed on another replica, its code before the first
+    /// question sees the message that resumed it, so store what you need later in
+    /// [`Convo::state`].
+    pub fn message(&self) -> Option<Arc<Message>> {
+        let latest = self.core().heard().filter(|message| !message.kind.starts_with(OWN_KINDS))?;
+        let hooked = self.turn_scope().ok().and_then(|scope| scope.after_hooks());
+        Some(hooked.filter(|hooked| hooked.id == latest.id).unwrap_or(latest))
+    }
+
+    /// Returns the attempt number of the current turn, starting at 1. See
+    /// [`Ctx::attempt`](crate::Ctx::attempt).
+    pub fn attempt(&self) -> Result<u32, ConvoError> {
+        Ok(self.turn_scope()?.attempt())
+    }
+
+    /// Returns the current turn's fencing token. See [`Ctx::fence`](crate::Ctx::fence).
+    #[doc(alias = "fencing_token")]
+    pub fn fence(&self) -> Result<Fence, ConvoError> {
+        Ok(self.turn_scope()?.fence())
+    }
+}
