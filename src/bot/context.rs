@@ -5,10 +5,13 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::admin::PeopleError;
+use super::calls::{Call, Once};
 use super::conversation::flow_id::{Entering, FlowId, State};
-use super::error::{EnterError, ReplyError};
+use super::error::{BoxError, EnterError, ReplyError};
 use super::handle::{BotHandle, PostError};
 use super::people::history::PastMessage;
 use super::services::Services;
@@ -238,13 +241,25 @@ impl Ctx {
         Ok(())
     }
 
+    /// Makes an external call and records its result, so that no other attempt at this message
+    /// repeats the call. See [`Once`] for an example and the errors.
+    pub fn once<'c, T, E, F, Fut>(&'c self, name: impl Into<String>, call: F) -> Once<'c, T>
+    where
+        T: Serialize + DeserializeOwned + 'c,
+        E: Into<BoxError>,
+        F: FnOnce(Call) -> Fut + Send + 'c,
+        Fut: Future<Output = Result<T, E>> + Send + 'c,
+    {
+        Once::new(Ok(self.scope.handler_run()), name.into(), call)
+    }
+
     /// Returns the user's persistent state, which all replicas share.
     ///
     /// In a group chat, the state belongs to the participant. Each user has one stored value, so
     /// use the same type `T` throughout the bot.
     #[doc(alias = "session")]
     pub fn user<T: State + Default>(&mut self) -> UserState<'_, T> {
-        UserState::new(self.scope.clone(), self.scope.chat())
+        UserState::new(self.scope.clone(), self.scope.chat(), self.scope.handler_run())
     }
 
     /// Returns the state named `name`, which all chats share. Use it for data such as inventory or
@@ -257,7 +272,7 @@ impl Ctx {
     /// ```
     #[doc(alias = "global")]
     pub fn shared<T: State + Default>(&self, name: &str) -> SharedState<T> {
-        SharedState::new(self.scope.clone(), name)
+        SharedState::new(self.scope.clone(), name).recorded_by(self.scope.handler_run())
     }
 
     /// Returns the chat's recent messages, oldest first, excluding the current one. The list is

@@ -122,6 +122,14 @@ pub enum Event {
         /// The flow's name.
         flow: String,
     },
+    /// An earlier run made a [recorded call](super::Once) that the final run of the handler, step or
+    /// job did not ask for. If the call was renamed, it has been made twice.
+    CallUnused {
+        /// The chat key, or `job:` followed by the job's id.
+        key: String,
+        /// The call's name.
+        name: String,
+    },
     /// The platform reported that a reply was sent, delivered or read. Each status is reported
     /// once, by one replica, and statuses never go backward.
     Receipt {
@@ -242,6 +250,14 @@ fn trace(event: &Event) {
             tracing::warn!(
                 key = %shown(key), %flow,
                 "cannot start the flow because the chat is already in a conversation"
+            );
+        }
+        Event::CallUnused { key, name } => {
+            let key = if key.starts_with("job:") { key.clone() } else { shown(key) };
+            tracing::warn!(
+                %key, call = %name,
+                "an earlier run made a call that the last run did not ask for; check whether its \
+                 effect has to be undone"
             );
         }
         Event::Receipt { receipt } => tracing::debug!(

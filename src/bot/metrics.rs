@@ -25,7 +25,8 @@ pub struct Metric {
 }
 
 /// Name, label, words.
-const FAMILIES: [(&str, Option<&str>, &str); 11] = [
+const FAMILIES: [(&str, Option<&str>, &str); 12] = [
+    ("calls_unused", None, "Recorded calls that the last run of their code did not ask for"),
     ("dead_letters", None, "Messages dead-lettered after their last attempt"),
     ("duplicates", Some("body"), "Duplicate messages received, by whether the body matched"),
     ("errors", None, "Errors reported"),
@@ -70,6 +71,7 @@ impl Counts {
             Event::SendUnknown { .. } => self.add("sends_unknown", String::new()),
             Event::SendGivenUp { .. } => self.add("sends_given_up", String::new()),
             Event::Undelivered { .. } => self.add("undelivered", String::new()),
+            Event::CallUnused { .. } => self.add("calls_unused", String::new()),
             Event::DeadLetter { .. } => self.add("dead_letters", String::new()),
             Event::ReplicaIdShared { .. } => self.add("replica_id_shared", String::new()),
             Event::JobGivenUp { .. } => self.add("jobs_given_up", String::new()),

@@ -90,14 +90,15 @@
 //!   conversations.
 //! - Timeouts and idle reminders fire only while the replica holds the chat's turn.
 //!
-//! External side effects, such as payments, run again when a handler or step runs again. Make them
-//! idempotent, or pass [`Ctx::fence`] to the external system so that it can reject stale requests.
+//! Wrap external side effects, such as payments, in [`Ctx::once`] or [`Convo::once`]. Otherwise,
+//! they are repeated when a handler or step runs again.
 
 pub(crate) mod activity;
 pub(crate) mod admin;
 pub(crate) mod answers;
 pub(crate) mod builder;
 pub(crate) mod calendar;
+pub(crate) mod calls;
 pub(crate) mod command;
 pub(crate) mod context;
 pub(crate) mod conversation;
@@ -134,6 +135,7 @@ pub use activity::ActivitySlot;
 pub use admin::PeopleError;
 pub use admin::chat_status::{ChatStatus, ConversationStatus};
 pub use builder::BotBuilder;
+pub use calls::{AtMostOnce, Call, CallError, Once};
 pub use context::Ctx;
 pub use conversation::{
     Ask, Convo, Dialogue, Flow, FlowId, Idle, Next, Script, State, Steps, Verify, Within,

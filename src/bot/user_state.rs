@@ -2,13 +2,16 @@
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::panic::Location;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 
+use super::calls::run::Run;
+use super::calls::update::Updating;
 use super::conversation::flow_id::State;
 use super::error::UserError;
-use crate::store::row_kinds::{SHARED_STATE, USER_STATE};
+use crate::store::row_kinds::{SHARED_STATE, USER_STATE, digest};
 use crate::store::{CommitError, Consistency, Expect, Op, Row, RowKey, StoreError};
 use crate::types::ChatKey;
 
@@ -33,6 +36,8 @@ pub(crate) trait Rows: Send + Sync {
 pub struct SharedState<T> {
     rows: Arc<dyn Rows>,
     row: RowKey,
+    /// The handler or step whose updates take effect once.
+    run: Option<Run>,
     kind: PhantomData<fn() -> T>,
 }
 
@@ -45,7 +50,11 @@ impl<T> fmt::Debug for SharedState<T> {
 impl<T: State + Default> SharedState<T> {
     pub(crate) fn new(rows: Arc<dyn Rows>, name: &str) -> Self {
         let row = SHARED_STATE.row(name);
-        Self { rows, row, kind: PhantomData }
+        Self { rows, row, run: None, kind: PhantomData }
+    }
+
+    pub(crate) fn recorded_by(self, run: Run) -> Self {
+        Self { run: Some(run), ..self }
     }
 
     async fn read(&self, how: Consistency<'_>) -> Result<(T, Expect), UserError> {
@@ -70,29 +79,100 @@ impl<T: State + Default> SharedState<T> {
     /// If another writer updates the value first, `change` runs again on the newer value, so it
     /// should have no side effects.
     ///
+    /// In a handler or step, the update takes effect once. If the code runs again, `change` is
+    /// applied to a copy of the value that it saw before, and nothing is written.
+    ///
     /// # Errors
     ///
     /// Returns [`UserError::Contended`] after 100 conflicts. Also fails if the value cannot be
     /// read, serialized or written.
-    pub async fn update<R>(&self, mut change: impl FnMut(&mut T) -> R) -> Result<R, UserError> {
+    #[track_caller]
+    pub fn update<R>(
+        &self,
+        change: impl FnMut(&mut T) -> R,
+    ) -> impl Future<Output = Result<R, UserError>> {
+        self.update_at(Location::caller(), change)
+    }
+
+    async fn update_at<R>(
+        &self,
+        site: &'static Location<'static>,
+        mut change: impl FnMut(&mut T) -> R,
+    ) -> Result<R, UserError> {
+        // A user's row changes its key with the chat.
+        let name = self.row.key.strip_prefix(SHARED_STATE.prefix());
+        let name = name.map_or_else(|| "user".to_owned(), |name| format!("shared/{name}"));
         // Several chats may write at once, so no turn guards anything here: the revision does. The first
         // read may be local, since an old one is refused.
         let mut how = Consistency::Local;
         for _ in 0..UPDATE_TRIES_MAX {
+            let updating = match &self.run {
+                Some(run) => run.update(&name, site).await?,
+                None => None,
+            };
             let (mut state, expect) = self.read(how).await?;
+            if let Some(updating) = &updating
+                && let Some(result) = self.repeat(updating, &mut state, &mut change)
+            {
+                return Ok(result);
+            }
+            let before = updating.as_ref().and_then(|_| self.encode(&state).ok());
             let result = change(&mut state);
-            let value = serde_json::to_vec(&state).map_err(|error| UserError::Unserialisable {
-                user: self.row.key.clone(),
-                why: error.to_string(),
-            })?;
-            let put = Op::Put { row: self.row.clone(), value, expect, ttl_ms: None };
-            match self.rows.write_row(put).await {
+            let json = self.encode(&state)?;
+            let recorded = updating.map(|updating| (updating, digest(&json)));
+            let put =
+                Op::Put { row: self.row.clone(), value: json.into_bytes(), expect, ttl_ms: None };
+            let written = match recorded {
+                Some((updating, after)) => updating.commit(put, before, after).await,
+                None => self.rows.write_row(put).await,
+            };
+            match written {
                 Ok(()) => return Ok(result),
                 Err(CommitError::Superseded { .. }) => how = Consistency::Linearizable,
                 Err(error) => return Err(error.into()),
             }
         }
         Err(UserError::Contended { user: self.row.key.clone(), tries: UPDATE_TRIES_MAX })
+    }
+
+    /// Returns the result of `change` if an earlier run has made this update.
+    fn repeat<R>(
+        &self,
+        updating: &Updating<'_>,
+        current: &mut T,
+        change: &mut impl FnMut(&mut T) -> R,
+    ) -> Option<R> {
+        for (id, update) in updating.candidates() {
+            let is_here = updating.is_here(&update);
+            let before = update.before.and_then(|json| serde_json::from_str::<T>(&json).ok());
+            let result = match before {
+                Some(mut state) => {
+                    let result = change(&mut state);
+                    let after = || self.encode(&state).ok().map(|json| digest(&json));
+                    (is_here || after() == Some(update.after)).then_some(result)
+                }
+                None if is_here => {
+                    tracing::warn!(
+                        "a repeated state update is skipped, but its earlier value is unavailable; \
+                         its result is computed from the current value"
+                    );
+                    Some(change(current))
+                }
+                None => None,
+            };
+            if result.is_some() {
+                updating.repeats(id);
+                return result;
+            }
+        }
+        None
+    }
+
+    fn encode(&self, state: &T) -> Result<String, UserError> {
+        serde_json::to_string(state).map_err(|error| UserError::Unserialisable {
+            user: self.row.key.clone(),
+            why: error.to_string(),
+        })
     }
 }
 
@@ -110,9 +190,12 @@ impl<T> fmt::Debug for UserState<'_, T> {
 }
 
 impl<T: State + Default> UserState<'_, T> {
-    pub(crate) fn new(rows: Arc<dyn Rows>, chat: &ChatKey) -> Self {
+    pub(crate) fn new(rows: Arc<dyn Rows>, chat: &ChatKey, run: Run) -> Self {
         let row = USER_STATE.of(chat);
-        Self { state: SharedState { rows, row, kind: PhantomData }, turn: PhantomData }
+        Self {
+            state: SharedState { rows, row, run: Some(run), kind: PhantomData },
+            turn: PhantomData,
+        }
     }
 
     /// Returns the latest value, or `T::default()` if none is stored. The read is linearizable.
@@ -122,7 +205,11 @@ impl<T: State + Default> UserState<'_, T> {
 
     /// Updates the value with compare-and-set and returns the result of `change`, which can run
     /// more than once. See [`SharedState::update`].
-    pub async fn update<R>(&self, change: impl FnMut(&mut T) -> R) -> Result<R, UserError> {
-        self.state.update(change).await
+    #[track_caller]
+    pub fn update<R>(
+        &self,
+        change: impl FnMut(&mut T) -> R,
+    ) -> impl Future<Output = Result<R, UserError>> {
+        self.state.update_at(Location::caller(), change)
     }
 }

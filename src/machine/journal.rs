@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use super::calls::first_ticket;
 use super::command::{Admit, Authority, Command};
 use super::commit::Draft;
 use super::facts::ChatName;
@@ -174,7 +175,7 @@ impl Machine {
             ticket: key.ticket,
             id: record.id.clone(),
         });
-        self.keep_dead(key, record);
+        self.keep_dead(&queue.prefix, key, record, effects);
         self.end_ticket(key, effects);
         self.grant_head(&queue, effects);
     }
@@ -194,7 +195,13 @@ impl Machine {
         self.grant_head(&queue, effects);
     }
 
-    fn keep_dead(&mut self, key: TicketKey, record: Arc<JournalRecord>) {
+    fn keep_dead(
+        &mut self,
+        prefix: &Prefix,
+        key: TicketKey,
+        record: Arc<JournalRecord>,
+        effects: &mut Vec<Effect>,
+    ) {
         self.tables.dead.insert(key, record);
         let all = TicketKey { prefix: key.prefix, ticket: TicketId(0) }..=TicketKey {
             prefix: key.prefix,
@@ -205,7 +212,14 @@ impl Machine {
         let over = kept.len().saturating_sub(max);
         let oldest: Vec<TicketKey> = kept.iter().take(over).map(|(key, _)| **key).collect();
         for key in oldest {
-            self.tables.dead.remove(&key);
+            self.drop_dead(prefix, key, effects);
+        }
+    }
+
+    fn drop_dead(&mut self, prefix: &Prefix, key: TicketKey, effects: &mut Vec<Effect>) {
+        if let Some(record) = self.tables.dead.remove(&key) {
+            let first = first_ticket(&record.body).unwrap_or(key.ticket);
+            self.release_calls(prefix, &record.chat, Some(first), effects);
         }
     }
 
@@ -229,6 +243,7 @@ impl Machine {
                 return Reply::Full(limit);
             }
             record.attempts = 0;
+            self.keep_first_ticket(&mut record.body, ticket);
             let owner = self.pick_replica(key.prefix, &record.chat);
             let new = self.enqueue(&queue, owner, effects);
             if let Some(session) = owner {
@@ -238,8 +253,10 @@ impl Machine {
                 effects.insert(granted, adopted);
             }
             self.add_to_journal(prefix, new, record);
+            self.tables.dead.remove(&key);
+        } else {
+            self.drop_dead(prefix, key, effects);
         }
-        self.tables.dead.remove(&key);
         Reply::Done
     }
 }

@@ -16,7 +16,7 @@ pub const LEVEL_LOWEST: u32 = 1;
 /// | 7 | `Op::Reassign`, `Op::GiveUp` |
 /// | 8 | replies in doubt are recorded; table 25 |
 /// | 9 | sent replies and their ids are archived; a restore sets a floor for all counters; tables 26 to 28 |
-/// | 10 | `SessionKind::DeclaredReplica`, `DeclareProgram`, `FireDeadlines`; `Rekey` moves deadlines; tables 29 and 30 |
+/// | 10 | `SessionKind::DeclaredReplica`, `DeclareProgram`, `FireDeadlines`; `Rekey` moves deadlines; the rules in `calls`; tables 29 and 30 |
 pub const LEVEL: u32 = 10;
 
 /// From this level on, a session that has much ends in slices.

@@ -17,6 +17,7 @@
 //! | `channel_owners` | channels that belong to whoever leads them |
 //! | `rows`, `commit`, `journal`, `outbox`, `tasks`, `keyed` | what is written, and under whose authority |
 //! | `chat_deadlines` | deadlines of chats, which become messages |
+//! | `calls` | what dead letters, expired checkpoints and restores do to recorded calls |
 //! | `dedupe`, `arrivals` | message ids seen, and in which order |
 //! | `session_reaper` | the end of a session that holds much, in slices |
 //! | `interruptions` | messages that were being handled when a process ended |
@@ -37,6 +38,7 @@
 pub(crate) mod apply;
 pub(crate) mod archive;
 pub(crate) mod arrivals;
+pub(crate) mod calls;
 pub(crate) mod channel_owners;
 pub(crate) mod chat_deadlines;
 pub(crate) mod command;

@@ -44,6 +44,7 @@ impl Machine {
             if let Some(record) = self.tables.prefixes.get_mut(&prefix) {
                 record.tickets = floor;
             }
+            self.renew_call_salt(&prefix, floor);
         }
         // Otherwise a chat's next turn could continue under its old fencing token.
         let kept: Vec<_> = self.tables.kept.iter().map(|(queue, _)| queue.clone()).collect();

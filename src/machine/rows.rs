@@ -4,7 +4,7 @@
 //! deleted and made again (guarantee K6). A row whose end has passed counts as absent at once; it is
 //! removed a little later, a bounded number an apply.
 
-use super::command::RowKey;
+use super::command::{RowKey, Table};
 use super::facts::{RowFacts, is_keys_row};
 use super::limits::SWEEP_MAX;
 use super::paged::{Body, Fetch, PackedKey};
@@ -64,7 +64,11 @@ impl Machine {
             if !self.has_ended(Some(*expires)) {
                 return;
             }
-            self.delete_row(&RowKey::unpack(key), effects);
+            let row = RowKey::unpack(key);
+            self.delete_row(&row, effects);
+            if row.table == Table::Checkpoint {
+                self.release_calls(&row.prefix, &row.key, None, effects);
+            }
         }
     }
 

@@ -7,6 +7,7 @@
 use sha2::{Digest, Sha256};
 
 use super::{Expect, Op, user_key};
+use crate::machine::calls::{CALLS_SUFFIX, SALT_ROW};
 use crate::machine::chat_deadlines::DEADLINE_ROWS;
 use crate::machine::files::FILE_ROWS;
 use crate::types::{ChatKey, RowKey, Table};
@@ -67,6 +68,8 @@ row_kinds! {
     USER_STATE = ("user", "", Owner::Table(Table::User));
     CONVERSATIONS = ("conversation", "", Owner::Table(Table::Checkpoint));
     CHAT_STATE = ("chat", "", Owner::Table(Table::Chat));
+    /// The records of calls and updates. Its "prefix" follows the chat key.
+    CALLS = ("calls", CALLS_SUFFIX, Owner::Table(Table::Chat));
     /// The time at which the state machine sends the chat a message. See [`Op::set_deadline`].
     DEADLINES = ("deadline", DEADLINE_ROWS, Owner::Table(Table::Kv));
     REPLIES = ("replies", "", Owner::Outbox);
@@ -110,6 +113,8 @@ row_kinds! {
     BROADCAST_EDITS = ("broadcast_edits", "botmesh.broadcast-edited/", Owner::Bot);
     /// The earliest time of the next attempt at a message or job. It names no chat, and expires at that time.
     RETRY_DELAYS = ("retry_delays", "botmesh.retry/", Owner::Bot);
+    CALL_SALT = ("call_salt", SALT_ROW, Owner::Bot);
+    JOB_CALLS = ("job_calls", "botmesh.job-calls/", Owner::Bot);
     SHARED_STATE = ("shared", "botmesh.shared/", Owner::Bot);
     CURSORS = ("cursors", "botmesh.cursor:", Owner::Bot);
     WEBCHAT = ("webchat", "botmesh.webchat/", Owner::Bot);
@@ -136,6 +141,9 @@ impl RowKind {
 
     /// Returns a chat's row. If the chat has many, their keys start with this one.
     pub(crate) fn of(self, chat: &ChatKey) -> RowKey {
+        if self.owner == Owner::Table(Table::Chat) {
+            return RowKey::new(Table::Chat, chat.canonical() + self.prefix);
+        }
         self.row(match self.owner {
             Owner::Table(Table::User) => user_key(chat),
             Owner::Table(_) => chat.canonical(),

@@ -14,6 +14,7 @@ use super::core::{Core, FirstAnswer, MidStep, StepPosition, Wait};
 use super::flow::AnyFlow;
 use super::shown::Shown;
 use super::trail::Trail;
+use crate::bot::calls::record::Mark;
 use crate::bot::events::Interruption;
 use crate::store::{RowKey, Table};
 use crate::types::{ChatKey, Message, TicketId};
@@ -73,6 +74,9 @@ pub(crate) struct Checkpoint {
     /// The way it came.
     #[serde(default, skip_serializing_if = "Trail::is_empty")]
     pub(crate) trail: Trail,
+    /// Identifies the visit for recorded calls, unless `conversation` and `visit` do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) calls: Option<Mark>,
 }
 
 fn first_version() -> u32 {
@@ -199,7 +203,13 @@ impl Checkpoint {
             shown: core.shown().filter(|_| stub.is_none()).map(Arc::unwrap_or_clone),
             came_at: writing.ticket.and(core.came_at()),
             trail: if stub.is_some() { Trail::default() } else { core.trail() },
+            calls: core.calls.stored(stand.visit),
         })
+    }
+
+    /// Returns the position of the stored visit for recorded calls.
+    pub(crate) fn mark(&self) -> Mark {
+        self.calls.clone().unwrap_or(Mark { conversation: None, entry: self.visit })
     }
 
     /// The same, but its step runs again from its start and asks anew.
@@ -210,6 +220,7 @@ impl Checkpoint {
 
     /// The same, gone back by a step, which runs again from its start.
     pub(crate) fn back(mut self) -> Self {
+        self.calls = Some(self.mark().next());
         if let Some(to) = self.trail.back() {
             (self.step, self.state) = (to.step, to.state);
         }

@@ -11,7 +11,6 @@ use super::core::{Core, Idle};
 use super::flow_id::{Entering, FlowId, State};
 use super::steps::{Next, Steps};
 use crate::bot::error::{ConvoError, EnterError, Result};
-use crate::bot::user_state::{SharedState, UserState};
 use crate::content::{Button, Contact, Content, File, Location, Received};
 use crate::types::{ChatKey, Message};
 
@@ -153,19 +152,6 @@ impl<S> Convo<S> {
     pub async fn cancel_reminder(&self, key: &str) -> Result {
         let scope = self.core.scope()?;
         if self.core.is_replaying() { Ok(()) } else { scope.remind(key, None).await }
-    }
-
-    /// Returns the user's persistent state. See [`Ctx::user`](crate::bot::context::Ctx::user).
-    pub fn user<T: State + Default>(&self) -> Result<UserState<'_, T>, ConvoError> {
-        let scope = self.core.scope()?;
-        let chat = scope.chat().clone();
-        Ok(UserState::new(scope, &chat))
-    }
-
-    /// Returns the state named `name`, which all chats share. See
-    /// [`Ctx::shared`](crate::bot::context::Ctx::shared).
-    pub fn shared<T: State + Default>(&self, name: &str) -> Result<SharedState<T>, ConvoError> {
-        Ok(SharedState::new(self.core.scope()?, name))
     }
 
     /// Hands the chat off to a human, starting with the next message, and pauses this conversation.

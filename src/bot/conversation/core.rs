@@ -27,6 +27,7 @@ use super::lent_turn::LentTurn;
 pub(crate) use super::position::{FirstAnswer, MidStep, StepPosition, Wait};
 use super::shown::Shown;
 use super::trail::{Passed, Trail};
+use crate::bot::calls::position::Position;
 use crate::bot::error::ConvoError;
 use crate::clock::BootInstant;
 use crate::content::Content;
@@ -113,6 +114,7 @@ struct Inner {
 pub(crate) struct Core {
     /// Stable name of the conversation: made from the message that began it.
     pub(crate) id: String,
+    pub(crate) calls: Position,
     /// How long a question waits that says nothing else.
     timeout: Option<Duration>,
     // One lock for all of it: held for a few assignments, never across an await.
@@ -130,6 +132,7 @@ impl Core {
     ) -> Arc<Self> {
         Arc::new(Self {
             id,
+            calls: Position::default(),
             timeout,
             inner: Mutex::new(Inner {
                 stand: StepPosition::entered("", visit, Ok(Value::Null)),
@@ -297,6 +300,7 @@ impl Core {
             now.trail.leave(now.stand.step, &now.stand.state);
         }
         now.trail.enter(step);
+        self.calls.enter();
         let visit = inner.stand.visit + 1;
         inner.stand = StepPosition::entered(step, visit, state);
         inner.idle = None;
@@ -533,6 +537,7 @@ impl Core {
         })
         .await;
         drop(waiting);
+        self.calls.answered(answer.as_ref().ok().cloned().flatten());
         answer
     }
 }

@@ -8,7 +8,6 @@ use bytes::Bytes;
 
 use crate::bot::calendar::Calendar;
 use crate::bot::error::{ReplyError, Result};
-use crate::bot::user_state::Rows;
 use crate::clock::BootInstant;
 use crate::content::{Content, File, Platform};
 use crate::coordinator::LostReason;
@@ -17,7 +16,7 @@ use crate::types::{ChatKey, Message};
 
 /// See the module. Implemented by [`Scope`](crate::bot::turn::scope::Scope).
 #[async_trait]
-pub(crate) trait LentTurn: Rows + Any {
+pub(crate) trait LentTurn: Send + Sync + Any {
     /// Whether it may still act.
     fn check(&self) -> Result<(), LostReason>;
 

@@ -7,8 +7,9 @@ use serde_json::{Map, Value, json};
 
 use super::chat_rows::{ChatData, Reach};
 use super::recipients;
+use crate::bot::calls::record;
 use crate::provider::ReplyList;
-use crate::store::row_kinds::{ALL, Owner, RowKind};
+use crate::store::row_kinds::{ALL, CALLS, Owner, RowKind};
 use crate::store::{DeadLetter, StoreError};
 
 /// Replies shown.
@@ -52,7 +53,8 @@ impl ChatData<'_> {
             let name = kind.name().to_owned();
             if matches!(kind.owner(), Owner::User | Owner::Chat | Owner::Table(_)) {
                 let row = self.rows(*kind, Reach::Key).next().await?;
-                found.extend(row.map(|(_, row)| (name, shown(&row.value))));
+                let show = if *kind == CALLS { record::export } else { shown };
+                found.extend(row.map(|(_, row)| (name, show(&row.value))));
                 continue;
             }
             let mut list = Newest { room: bytes, ..Newest::default() };

@@ -61,6 +61,7 @@
 //! # })
 //! ```
 
+mod calls;
 pub(crate) mod job;
 pub(crate) mod scheduler;
 #[cfg(test)]

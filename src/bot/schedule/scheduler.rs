@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Scheduled;
+use super::calls::JobCalls;
 use super::job::{NextOccurrence, OccurrenceAction};
 use super::tick::Tick;
 use crate::bot::delivery::send::back_off;
@@ -54,6 +55,7 @@ pub(crate) async fn local(runtime: Arc<Runtime>, scheduled: Arc<Scheduled>) {
             attempt: 1,
             claim: None,
             posts: 0,
+            calls: JobCalls::new(&runtime.services, ("", due_ms), None),
         };
         let delay = match run(&runtime, &scheduled, tick, std::future::pending()).await {
             Outcome::Done | Outcome::Lost => None,
@@ -145,7 +147,14 @@ pub(crate) async fn durable(runtime: Arc<Runtime>, scheduled: Arc<Scheduled>) {
             stepped = worker.next_claim() => stepped,
         };
         let worked = match stepped {
-            Ok(Some(claimed)) => worker.work(claimed).await,
+            Ok(Some(claimed)) => {
+                let claim = Some((claimed.by, claimed.attempt));
+                let occurrence = (worker.id.as_str(), claimed.due_ms);
+                let calls = JobCalls::new(&worker.runtime.services, occurrence, claim);
+                let worked = worker.work(claimed, &calls).await;
+                calls.clean_up().await;
+                worked
+            }
             Ok(None) => return,
             Err(error) => Err(error),
         };
@@ -303,7 +312,7 @@ impl Worker {
     }
 
     /// Runs a claimed occurrence and ends it in the group.
-    async fn work(&mut self, claimed: Claimed) -> Result<(), CommitError> {
+    async fn work(&mut self, claimed: Claimed, calls: &Arc<JobCalls>) -> Result<(), CommitError> {
         let Claimed { due_ms, by, fence, attempt } = claimed;
         let (runtime, scheduled) = (self.runtime.clone(), self.scheduled.clone());
         let now_ms = runtime.store.now_ms();
@@ -326,9 +335,13 @@ impl Worker {
             attempt,
             claim: Some((by, fence)),
             posts: 0,
+            calls: calls.clone(),
         };
         match run(&runtime, &scheduled, tick, self.lost(by)).await {
-            Outcome::Done => self.finish(due_ms, by, self.after(next, due_ms)).await,
+            Outcome::Done => {
+                calls.report_unused().await;
+                self.finish(due_ms, by, self.after(next, due_ms)).await
+            }
             Outcome::Failed(error) => {
                 let delay = RetryAfter::requested_by(&error, runtime.clock.wall_ms());
                 runtime.events.error(None, error);

@@ -2,9 +2,15 @@
 
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use crate::bot::error::Result;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::calls::JobCalls;
+use crate::bot::calls::{Call, Once};
+use crate::bot::error::{BoxError, Result};
 use crate::bot::handle::{BotHandle, PostError};
 use crate::bot::handler::Cloned;
 use crate::content::Content;
@@ -22,6 +28,7 @@ pub struct Tick {
     pub(crate) attempt: u32,
     pub(crate) claim: Option<(Incarnation, Fence)>,
     pub(crate) posts: u32,
+    pub(crate) calls: Arc<JobCalls>,
 }
 
 impl fmt::Debug for Tick {
@@ -47,8 +54,7 @@ impl Tick {
 
     /// Returns the scheduled time in milliseconds since the Unix epoch.
     ///
-    /// It stays the same across retries, so you can combine it with the job's id to form an
-    /// idempotency key.
+    /// It stays the same across retries.
     pub fn due_ms(&self) -> u64 {
         self.due_ms
     }
@@ -90,6 +96,20 @@ impl Tick {
         };
         self.posts += 1;
         self.handle.post_as(id, chat, content.into()).await
+    }
+
+    /// Makes an external call and records its result, so that no other attempt at this occurrence
+    /// repeats the call. See [`Once`].
+    ///
+    /// A job without an id is never retried, so its calls need no record.
+    pub fn once<'c, T, E, F, Fut>(&'c self, name: impl Into<String>, call: F) -> Once<'c, T>
+    where
+        T: Serialize + DeserializeOwned + 'c,
+        E: Into<BoxError>,
+        F: FnOnce(Call) -> Fut + Send + 'c,
+        Fut: Future<Output = Result<T, E>> + Send + 'c,
+    {
+        Once::new(Ok(self.calls.run()), name.into(), call)
     }
 
     /// Returns a handle to the bot. Clone the handle if you need it after this run.

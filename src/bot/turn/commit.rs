@@ -123,6 +123,11 @@ impl TurnRun {
                 return self.failed(error).await;
             }
         };
+        let unused = match &after {
+            After::Waits(live) => self.settle_calls(Some(&**live), false),
+            After::Over => self.settle_calls(None, false),
+            After::Same(_) => self.settle_calls(None, true),
+        };
         let effects = match self.effects(&after, remembered) {
             Ok(effects) => effects,
             Err(error) => {
@@ -142,6 +147,7 @@ impl TurnRun {
         if releases {
             turn.mark_released();
         }
+        self.report_unused_calls(unused);
         if sends {
             // The group says so too; this is sooner, and a bot that stops does not miss it.
             Sender::ready(&self.runtime.services, room(self.scope.chat()));

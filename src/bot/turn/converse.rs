@@ -38,6 +38,7 @@ impl TurnRun {
         let trail = fresh.trail.remembering(!flow.plan.back.is_empty());
         let core = Core::new(fresh.id, fresh.visit, replay, timeout, trail);
         let running = flow.begin(core.clone(), from)?;
+        self.begin_calls(&core);
         let flow = flow.clone();
         Ok(Box::new(Live { flow, core, running, row: None, initial, stored: None, sleeper: None }))
     }
@@ -65,6 +66,7 @@ impl TurnRun {
         let from = StartPoint::Checkpoint { step: to.step, state: to.state, same: true };
         let mut before = self.live(&live.flow, fresh, None, from, live.initial.clone()).ok()?;
         before.row = live.row;
+        before.core.calls.set(live.core.calls.mark().next(), false);
         Some(before)
     }
 
@@ -181,7 +183,9 @@ impl TurnRun {
         // Two conversations begun by one message have one name: their visits tell them apart.
         let fresh = Fresh::new(self.scope.origin(), live.core.step().1);
         let next = self.begin(Entering { flow, state }, fresh);
+        let mark = live.core.calls.mark().leaving(&live.core.id).next();
         next.inspect(|next| next.core.has_come_at(live.core.came_at()))
+            .inspect(|next| next.core.calls.set(mark, false))
             .map_err(|source| RuntimeError::Enter { chat: self.chat(), source })
     }
 

@@ -32,6 +32,7 @@
 //! | `failures` | reports a failed reply, and interrupts the question that it contained |
 //! | `run_step` | runs the author's code until it ends, waits or runs out of time |
 //! | `early_commit` | commits inside a long step |
+//! | `calls` | connects recorded calls to the turn |
 //! | `commit` | the one commit at the end |
 //! | `failure_notice` | notifies a user whose message was abandoned |
 //! | `forward` | forwards the messages that a stopping replica will not start |
@@ -43,6 +44,7 @@
 //! | `step_timer` | stops steps that block their thread |
 
 pub(crate) mod aside;
+mod calls;
 pub(crate) mod commit;
 pub(crate) mod converse;
 mod convo_context;
@@ -66,6 +68,9 @@ mod taps;
 pub(crate) mod timers;
 pub(crate) mod turn_loop;
 
+use futures_util::future::join;
+
+use super::calls::ledger;
 use super::context::Ctx;
 use super::conversation::checkpoint;
 use super::conversation::checkpoint::Checkpoint;
@@ -195,7 +200,11 @@ impl TurnRun {
             true => Consistency::Under(turn),
             false => Consistency::Linearizable,
         };
-        let row = self.runtime.store.read(&checkpoint::row(self.scope.chat()), how).await;
+        let key = checkpoint::row(self.scope.chat());
+        // A remote bot waits for one round trip, not two.
+        let (row, calls) =
+            join(self.runtime.store.read(&key, how), ledger::load(&*self.scope)).await;
+        let row = calls.and(row);
         let row = row.map_err(|source| RuntimeError::Store { chat: self.chat(), source })?;
         let stored = row.as_ref().map(|row| row.revision);
         self.scope.set_stored(Stored::Known(stored));

@@ -111,6 +111,7 @@ impl TurnRun {
         let live = self.live(flow, fresh, resumed.replay, from, checkpoint.initial.clone());
         match live {
             Ok(live) => {
+                self.resume_calls(&live.core, checkpoint);
                 if resumed.replay.is_some() {
                     live.core.restore_shown(Some(checkpoint.shown.clone().unwrap_or_default()));
                 }

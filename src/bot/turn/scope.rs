@@ -23,6 +23,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::bot::calendar::Calendar;
+use crate::bot::calls::ledger::Ledger;
 use crate::bot::conversation::lent_turn::LentTurn;
 use crate::bot::delivery::failures::notify_conversation;
 use crate::bot::delivery::record::OWN_KINDS;
@@ -84,6 +85,9 @@ pub(crate) struct Scope {
     // sides are tasks' short critical sections.
     said: Mutex<Said>,
     typing: typing::Typing,
+    pub(super) calls: Ledger,
+    /// The message's first ticket, if it is a retried dead letter.
+    pub(super) retried: Option<TicketId>,
     run: run_state::RunState,
 }
 
@@ -107,6 +111,7 @@ impl Scope {
         message: Message,
         cause: Cause,
         attempt: u32,
+        retried: Option<TicketId>,
     ) -> Arc<Self> {
         let escaped = percent_encoding::utf8_percent_encode(&message.id, ID_PART);
         // A turn that stayed has one ticket for many messages, and a timer speaks in the name of a
@@ -138,6 +143,8 @@ impl Scope {
             typing,
             run: run_state::RunState::new(attempt),
             pauses,
+            calls: Ledger::default(),
+            retried,
         })
     }
 
@@ -247,6 +254,11 @@ impl Scope {
         said.step_started = now;
         said.steps += 1;
         said.steps <= STEPS_MAX
+    }
+
+    /// Gives the running step its full time again.
+    pub(super) fn restart_step_timeout(&self) {
+        self.said.lock().step_started = self.now();
     }
 
     pub(crate) fn step_started_at(&self) -> BootInstant {

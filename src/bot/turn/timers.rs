@@ -142,6 +142,7 @@ async fn fire(runtime: Arc<Runtime>, timer: Timer) {
                     message,
                     (1, Vec::new()),
                     Cause::Timer(timer.number),
+                    None,
                 )
                 .await;
             }

@@ -14,9 +14,10 @@ use crate::bot::delivery::record::KIND_POST;
 use crate::bot::error::RuntimeError;
 use crate::bot::services::{Phase, retry_delay};
 use crate::coordinator::{Interruptions, JournaledTurn, Ticket, Turn};
+use crate::machine::calls::first_ticket;
 use crate::store::{Consistency, JournalRecord};
 use crate::task;
-use crate::types::{Message, hidden};
+use crate::types::{Message, TicketId, hidden};
 
 /// Handles journaled messages as their turns are granted, until the bot closes.
 pub(crate) async fn journaled(runtime: Arc<Runtime>) {
@@ -67,7 +68,8 @@ async fn journaled_turn(
                     () = runtime.reached(Phase::Cutting) => return,
                 });
             }
-            work(runtime, turn, message, (attempt, permits), Cause::Journaled).await;
+            let retried = first_ticket(&record.body);
+            work(runtime, turn, message, (attempt, permits), Cause::Journaled, retried).await;
         }
         Err(error) => {
             let why = error.to_string();
@@ -87,7 +89,7 @@ pub(crate) async fn ticketed(runtime: Arc<Runtime>, mut ticket: Ticket, message:
         turn = runtime.coordinator.wait_turn(&mut ticket, until) => turn,
     };
     match turn {
-        Ok(turn) => work(runtime, turn, message, (1, Vec::new()), Cause::Message).await,
+        Ok(turn) => work(runtime, turn, message, (1, Vec::new()), Cause::Message, None).await,
         // The dropped ticket is withdrawn (guarantee B4).
         Err(error) => {
             runtime.intake.forget(&message);
@@ -103,11 +105,12 @@ pub(crate) async fn work(
     message: Message,
     (attempt, permits): (u32, Vec<OwnedSemaphorePermit>),
     cause: Cause,
+    retried: Option<TicketId>,
 ) {
     let (services, began) = (runtime.services.clone(), runtime.clock.now());
     let _at_work = services.drain.handles(&message.chat.channel);
     let mut held = runtime.chats.hold(&message.chat, began).await;
-    let scope = Scope::new(services.clone(), turn, message, cause, attempt);
+    let scope = Scope::new(services.clone(), turn, message, cause, attempt, retried);
     let run = TurnRun { runtime, scope, attempt, places: permits.into() };
     tokio::select! {
         biased;

@@ -21,6 +21,8 @@ pub(crate) enum Measurement {
     Webhook(WebhookArgs),
     /// Measure the throughput and latency of turns and messages, and the phases of a commit
     Turns(TurnsArgs),
+    /// Measure the cost of recorded calls and of waits with a timeout
+    Steps(StepsArgs),
     /// Measure memory use and backup, restore, restart and join times with many chats
     Size(SizeArgs),
     /// Run one node of a benchmark cluster
@@ -127,6 +129,16 @@ pub(crate) struct TurnsArgs {
     /// Duration of each measurement in seconds
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=50))]
     pub(crate) seconds: u32,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+/// `bench steps`.
+#[derive(Debug, Args)]
+pub(crate) struct StepsArgs {
+    /// Number of messages in each measurement
+    #[arg(long, default_value_t = 2_000, value_name = "N", value_parser = clap::value_parser!(u32).range(10..=1_000_000))]
+    pub(crate) messages: u32,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }

@@ -9,6 +9,7 @@
 //! | `leases` | whether a lease ends that is renewed |
 //! | `webhook` | how soon a message is taken while handlers sleep |
 //! | `turns` | throughput, latency, and where the time of a commit goes |
+//! | `steps` | what recorded calls and waits with a timeout cost |
 //! | `size` | what many chats cost in memory, and in the time of backups, restarts and joins |
 //! | `member` | nothing: it is what the groups of the others are made of |
 
@@ -53,6 +54,9 @@ pub(crate) fn bench(
         Measurement::Webhook(args) => call(measure(webhook::run(&program()?, args), &args.output)),
         Measurement::Turns(args) => {
             as_a_node(embedded::turns::run(&program()?, settings.tls, args), &args.output)
+        }
+        Measurement::Steps(args) => {
+            as_a_node(embedded::steps::run(&program()?, settings.tls, args), &args.output)
         }
         Measurement::Size(args) => {
             as_a_node(embedded::size::run(&program()?, settings.tls, args), &args.output)

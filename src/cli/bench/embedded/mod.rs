@@ -1,4 +1,4 @@
-//! Measurements in which this process is one of three nodes, as a bot is: `turns` and `size`.
+//! Measurements in which this process is one of three nodes, as a bot is: `turns`, `steps` and `size`.
 //!
 //! Load that comes through HTTP measures mostly its own client. So this process embeds a node and calls it; the
 //! two others are processes of their own. All are on loopback, and every commit is synced.
@@ -12,6 +12,7 @@ mod messages;
 mod process;
 mod reminders;
 pub(crate) mod size;
+pub(crate) mod steps;
 mod timeline;
 pub(crate) mod turns;
 

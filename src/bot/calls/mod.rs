@@ -1,0 +1,25 @@
+//! Recorded calls and state updates, which take effect once although a handler, step or job runs again
+//! (guarantees DC1 to DC9).
+//!
+//! | file | job |
+//! |---|---|
+//! | `once`, `error` | the public API |
+//! | `run`, `tally` | one run of a handler, step or job: numbers its calls, and makes or replays each one |
+//! | `update` | records an update of user state or shared state in the update's own commit |
+//! | `ledger` | the row that holds the records, and which of them a turn's commit deletes |
+//! | `record` | the stored format |
+//! | `key` | idempotency keys |
+//! | `position` | identifies the visit of a step across replicas |
+
+mod error;
+mod key;
+pub(crate) mod ledger;
+mod once;
+pub(crate) mod position;
+pub(crate) mod record;
+pub(crate) mod run;
+pub(crate) mod tally;
+pub(crate) mod update;
+
+pub use error::CallError;
+pub use once::{AtMostOnce, Call, Once};

@@ -1,0 +1,80 @@
+//! Identifies the visit of a step that a conversation is in.
+//!
+//! The checkpoint's `visit` grows whenever a step is resumed, and a conversation's id depends on the ticket that a
+//! retried dead letter gets. Records and idempotency keys need names that do neither.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::ledger::Host;
+use super::record::{Mark, Owner};
+use super::run::Run;
+use super::tally::Tally;
+use crate::store::row_kinds::digest;
+use crate::types::Message;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Position(Mutex<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    mark: Mark,
+    is_resumed: bool,
+    /// The message that ended this visit's last wait.
+    answer: Option<Arc<Message>>,
+    /// Created by the visit's first call or update.
+    tally: Option<Arc<Mutex<Tally>>>,
+}
+
+impl Position {
+    /// Starts the visit of the next step.
+    pub(crate) fn enter(&self) {
+        let mut inner = self.0.lock();
+        *inner = Inner { mark: std::mem::take(&mut inner.mark).next(), ..Inner::default() };
+    }
+
+    /// Sets the position of a step that has not run yet. `is_resumed` means that this visit began earlier.
+    pub(crate) fn set(&self, mark: Mark, is_resumed: bool) {
+        *self.0.lock() = Inner { mark, is_resumed, ..Inner::default() };
+    }
+
+    /// Names the conversation by its own id from now on.
+    pub(crate) fn use_own_id(&self) {
+        self.0.lock().mark.conversation = None;
+    }
+
+    /// Records that a wait ended, with or without a message.
+    pub(crate) fn answered(&self, answer: Option<Arc<Message>>) {
+        self.0.lock().answer = answer;
+    }
+
+    pub(crate) fn mark(&self) -> Mark {
+        self.0.lock().mark.clone()
+    }
+
+    /// Returns the mark for a checkpoint, or `None` if the checkpoint's own id and `visit` imply it.
+    pub(crate) fn stored(&self, visit: u32) -> Option<Mark> {
+        Some(self.mark()).filter(|mark| mark.conversation.is_some() || mark.entry != visit)
+    }
+
+    pub(crate) fn tally(&self) -> Option<Arc<Mutex<Tally>>> {
+        self.0.lock().tally.clone()
+    }
+
+    pub(crate) fn owner(&self, id: &str, step: &str) -> Owner {
+        let Mark { conversation, entry } = self.mark();
+        let conversation = conversation.map_or_else(|| id.to_owned(), String::from);
+        Owner::Visit { conversation, entry, step: step.to_owned() }
+    }
+
+    /// Returns the run of `step` in the conversation `id`.
+    pub(crate) fn run(&self, host: Arc<dyn Host>, id: &str, step: &str) -> Run {
+        let (owner, is_recorded) = (self.owner(id, step), host.repeats_steps());
+        let mut inner = self.0.lock();
+        let answer = inner.answer.as_ref().map(|answer| digest(&answer.id));
+        let tally = inner.tally.get_or_insert_default().clone();
+        Run { host, is_recorded, owner, tally, answer, is_resumed: inner.is_resumed }
+    }
+}
