@@ -1,3 +1,8 @@
 //! Durable steps: a failover inside a step repeats nothing and forgets nothing.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue fails")]
+
+#[path = "durable/deadlines.rs"]
+mod deadlines;
+#[path = "durable/upgrade.rs"]
+mod upgrade;

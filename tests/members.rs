@@ -495,7 +495,35 @@ async fn deploys_under_load(options: Options) {
         assert_eq!(heard, expected[from..], "{chat}");
         assert!(from == 0 || heard.len() == 1_000, "{chat}: only {} are listed", heard.len());
     }
+    old_bots_are_rejected(&cluster).await;
     cluster.states_are_equal().await;
+}
+
+/// Checks the response to the command with which a released remote bot opens its session (guarantee DU2).
+async fn old_bots_are_rejected(cluster: &Cluster) {
+    use botmesh::group::{ExecuteError, Group, Unavailable};
+    use botmesh::machine::{Command, Reply, SessionKind};
+    let secret = botmesh::raft::Secret::new(&cluster.secret).unwrap();
+    let address = cluster.nodes[0].cluster.to_string();
+    let group = botmesh::remote::RemoteGroup::connect([address], secret).await.unwrap();
+    let (prefix, kind) = (botmesh::types::Prefix::new("demo").unwrap(), SessionKind::Replica);
+    let open = Command::OpenSession { prefix, kind, replica: "old".into(), node: 0, lease_ms: 500 };
+    let deadline = group.clock().now() + PATIENCE;
+    loop {
+        match group.execute(open.clone(), deadline).await {
+            // The nodes' bots have not all declared their version yet.
+            Ok(Reply::Session { session, .. }) => {
+                group.execute(Command::CloseSession { session }, deadline).await.unwrap();
+            }
+            Err(ExecuteError::NotExecuted(Unavailable::NotServing { why }))
+                if why.contains("requires protocol version") =>
+            {
+                return;
+            }
+            other => panic!("{other:?}"),
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,6 +2,7 @@
 //!
 //! - [`ScriptedProvider`] simulates users.
 //! - [`MemoryHub`] replaces the cluster, so that several replicas can run in one process.
+//!   [`MemoryHub::before_upgrade`] simulates a cluster that does not support durable steps yet.
 //! - [`ManualClock`] advances only when the test tells it to.
 //! - [`SimCluster`] runs real nodes on a deterministic simulated network.
 //!
