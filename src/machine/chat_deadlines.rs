@@ -14,7 +14,7 @@ use compact_str::CompactString;
 use super::channel_owners::channel_of;
 use super::command::{RowKey, Table};
 use super::digest;
-use super::facts::{PrefixId, RowFacts};
+use super::facts::RowFacts;
 use super::index::turn_of;
 use super::levels::LEVEL_DURABLE_STEPS;
 use super::records::JournalRecord;
