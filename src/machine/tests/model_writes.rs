@@ -342,8 +342,14 @@ impl Model {
         let Some(at) = self.dead.iter().position(|(dead, _)| *dead == ticket) else {
             return Reply::UnknownTicket;
         };
-        let message = self.dead[at].1.clone();
+        let mut message = self.dead[at].1.clone();
         if retry {
+            // Only a deadline message has a JSON body here.
+            let body = String::from_utf8(message.body.clone()).unwrap();
+            if let Some(fields) = body.strip_suffix('}').filter(|_| !body.contains("first_ticket"))
+            {
+                message.body = format!(r#"{fields},"first_ticket":{}}}"#, ticket.0).into_bytes();
+            }
             let queue = turn(&message.chat);
             if self.full(&queue) {
                 return Reply::Full(Limit::TicketsPerQueue);
