@@ -4,5 +4,9 @@
 
 #[path = "durable/deadlines.rs"]
 mod deadlines;
+#[path = "durable/long_steps.rs"]
+mod long_steps;
+#[path = "durable/sigterm.rs"]
+mod sigterm;
 #[path = "durable/upgrade.rs"]
 mod upgrade;
