@@ -107,8 +107,8 @@
 //!     .failure_message("Sorry, something went wrong. Please try again later.");
 //! ```
 //!
-//! Because of retries and failover, a handler or step runs **at least once**. Make external side
-//! effects, such as payments, idempotent. Replies are also delivered at least once by default: if a
+//! Because of retries and failover, a handler or step runs **at least once**. Wrap external side
+//! effects, such as payments, in [`Ctx::once`]. Replies are also delivered at least once by default: if a
 //! replica crashes just after sending one, the user can receive it twice. See
 //! [`BotBuilder::on_unknown_delivery`] for the alternative.
 //!

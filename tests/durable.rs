@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue fails")]
 
+#[path = "durable/calls.rs"]
+mod calls;
 #[path = "durable/deadlines.rs"]
 mod deadlines;
 #[path = "durable/long_steps.rs"]

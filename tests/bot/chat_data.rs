@@ -174,7 +174,10 @@ fn everything(bot: BotBuilder) -> BotBuilder {
             Ok(ctx.reply("Welcome.").await?)
         })
         .on("album", async |_| Ok(()))
-        .on("fail", async |_| Err("the database is down".into()))
+        .on("fail", async |ctx| {
+            ctx.user::<String>().update(|name| name.push('!')).await?;
+            Err("the database is down".into())
+        })
         .on("order", async |ctx| Ok(ctx.enter(ORDER, ()).await?))
         .on(Route::WithPerson, async |_| Ok(()))
 }

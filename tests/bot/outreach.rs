@@ -136,7 +136,7 @@ async fn telling(at: Ask, c: &mut Convo<String>) -> Result<Next<Ask>> {
             c.post(&staff, "Somebody asks.").await?;
             c.state = c.ask("Name?").await?;
             c.post(&staff, format!("It is {}.", c.state)).await?;
-            if c.user::<u32>()?.update(|tries| std::mem::replace(tries, 1)).await? == 0 {
+            if c.attempt()? == 1 {
                 return Err("the first time".into());
             }
             c.next()

@@ -282,3 +282,15 @@ async fn r5_conversations_are_counted_in_memory_unless_they_are_unloaded() {
         assert_eq!(made.document["figures"]["conversations_in_memory"]["p50"], kept);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dc6_recorded_calls_and_waits_are_measured() {
+    let _arena = Arena::enter().await;
+    let made = Made::make("dc6_recorded_calls", &["steps", "--messages", "100"]).unwrap();
+    made.is_well(1);
+    assert_eq!(made.samples("recorded_call "), 100);
+    for bot in ["plain", "wait_with_timeout"] {
+        let entries = &made.document["figures"][format!("entries_per_message_{bot}")]["p50"];
+        assert!(entries.as_f64().unwrap() < 2.5, "{}", made.table);
+    }
+}

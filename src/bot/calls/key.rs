@@ -26,10 +26,12 @@ pub(super) async fn salt(host: &dyn Host) -> Result<String, BoxError> {
         return Ok(salt.clone());
     }
     let stored = stored_salt(host).await?;
-    let (stored, ticket) = (String::from_utf8_lossy(&stored), host.first_ticket());
+    Ok(host.ledger().salt.get_or_init(|| salt_for(&stored, host.first_ticket())).clone())
+}
+
+fn salt_for(stored: &[u8], ticket: u64) -> String {
     let applies = |line: &&str| line.parse().ok().is_none_or(|floor: u64| floor < ticket);
-    let salt = stored.lines().filter(applies).collect::<Vec<_>>().join(" ");
-    Ok(host.ledger().salt.get_or_init(|| salt).clone())
+    String::from_utf8_lossy(stored).lines().filter(applies).collect::<Vec<_>>().join(" ")
 }
 
 /// Reads the salt's row. The first call in a namespace creates it.
@@ -47,5 +49,38 @@ async fn stored_salt(host: &dyn Host) -> Result<Vec<u8>, BoxError> {
             Err(CommitError::Superseded { .. }) => how = Consistency::Linearizable,
             Err(error) => return Err(error.into()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::calls::SALT_ROW;
+    use crate::machine::{Limits, Machine, RowKey, Table};
+    use crate::types::Prefix;
+
+    #[test]
+    fn dc2_keys_do_not_change_between_releases() {
+        let owner = Owner::Visit { conversation: "m1.7".into(), entry: 2, step: "pay".into() };
+        assert_eq!(derive("salt", &owner, "charge", 0), "156d12645d4373b5e05f180d5eb812fd");
+    }
+
+    #[test]
+    fn dc2_a_restore_changes_the_keys_of_later_messages_only() {
+        let prefix = Prefix::new("p").unwrap();
+        let row = RowKey { table: Table::Kv, prefix, key: SALT_ROW.to_owned() };
+        let restored = |floor| {
+            let mut machine = Machine::new(Limits::default());
+            machine.intern(&row.prefix).unwrap();
+            machine.put_row(&row, b"random", None, &mut Vec::new());
+            machine.continue_above(floor);
+            machine.row(&row).unwrap().value
+        };
+        let (one, other) = (restored(1_000), restored(2_000));
+        assert_eq!([salt_for(&one, 7), salt_for(&other, 7)], ["random"; 2]);
+        assert_eq!(
+            [salt_for(&one, 2_001), salt_for(&other, 2_001)],
+            ["random 1000", "random 2000"]
+        );
     }
 }

@@ -1,5 +1,5 @@
 //! Recorded calls and state updates, which take effect once although a handler, step or job runs again
-//! (guarantees DC1 to DC9).
+//! (guarantees DC1 to DC8).
 //!
 //! | file | job |
 //! |---|---|

@@ -23,8 +23,7 @@ use crate::bot::error::{Result, panic_text};
 ///
 /// If another replica takes over the chat, it runs the current step again, starting from the state
 /// that the step was entered with. With durability, the step's messages are not sent again.
-/// External side effects do run again, so make them idempotent or perform them at the end of their
-/// step.
+/// External side effects do run again, unless you wrap them in [`Convo::once`].
 #[doc(alias("Dialog", "Wizard", "Scene", "FSM"))]
 pub struct Flow<S> {
     code: Typed<S>,
