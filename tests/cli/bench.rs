@@ -288,6 +288,7 @@ async fn dc6_recorded_calls_and_waits_are_measured() {
     let _arena = Arena::enter().await;
     let made = Made::make("dc6_recorded_calls", &["steps", "--messages", "100"]).unwrap();
     made.is_well(1);
+    println!("{}", made.table);
     assert_eq!(made.samples("recorded_call "), 100);
     for bot in ["plain", "wait_with_timeout"] {
         let entries = &made.document["figures"][format!("entries_per_message_{bot}")]["p50"];

@@ -188,10 +188,13 @@ impl Copied {
 
 impl Ledger {
     /// Records that the turn runs this visit of the conversation `id` from its start.
-    pub(crate) fn resumes(&self, id: &str, mark: Mark, is_midway: bool) {
-        let mut copy = self.copy.lock();
-        copy.resumed = Some(mark.leaving(id));
-        copy.skipped |= is_midway;
+    pub(crate) fn resumes(&self, id: &str, mark: Mark) {
+        self.copy.lock().resumed.get_or_insert(mark.leaving(id));
+    }
+
+    /// Records that the chat's checkpoint is from the middle of a turn.
+    pub(crate) fn skips(&self) {
+        self.copy.lock().skipped = true;
     }
 
     /// Returns `true` if the row may exist.

@@ -22,6 +22,7 @@ pub(crate) struct Position(Mutex<Inner>);
 struct Inner {
     mark: Mark,
     is_resumed: bool,
+    has_run: bool,
     /// The message that ended this visit's last wait.
     answer: Option<Arc<Message>>,
     /// Created by the visit's first call or update.
@@ -38,6 +39,13 @@ impl Position {
     /// Sets the position of a step that has not run yet. `is_resumed` means that this visit began earlier.
     pub(crate) fn set(&self, mark: Mark, is_resumed: bool) {
         *self.0.lock() = Inner { mark, is_resumed, ..Inner::default() };
+    }
+
+    /// Returns the mark if a resumed step is about to run for the first time.
+    pub(crate) fn start(&self) -> Option<Mark> {
+        let mut inner = self.0.lock();
+        let has_run = std::mem::replace(&mut inner.has_run, true);
+        (inner.is_resumed && !has_run).then(|| inner.mark.clone())
     }
 
     /// Names the conversation by its own id from now on.

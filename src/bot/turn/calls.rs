@@ -148,8 +148,17 @@ impl TurnRun {
 
     /// Puts a conversation back into the visit of its checkpoint.
     pub(crate) fn resume_calls(&self, core: &Core, checkpoint: &Checkpoint) {
-        self.scope.calls.resumes(&core.id, checkpoint.mark(), checkpoint.ticket.is_some());
+        if checkpoint.ticket.is_some() {
+            self.scope.calls.skips();
+        }
         core.calls.set(checkpoint.mark(), true);
+    }
+
+    /// Expects a resumed step to ask for its records. A checkpoint that is restored but not run expects nothing.
+    pub(crate) fn start_calls(&self, core: &Core) {
+        if let Some(mark) = core.calls.start() {
+            self.scope.calls.resumes(&core.id, mark);
+        }
     }
 
     /// Adds the deletion of finished records to the turn's last commit. `waits` is the conversation after the turn,

@@ -128,6 +128,7 @@ impl TurnRun {
     }
 
     fn start(&self, live: Box<Live>, hooked: bool) -> Run {
+        self.start_calls(&live.core);
         self.hold_for(&live.flow, &live.core);
         self.scope.set_step_timeout(live.flow.plan.step_timeout);
         let progress = Progress {
