@@ -13,16 +13,11 @@
 use std::sync::Arc;
 
 use super::command::{QueueKey, QueueKind, SessionKind};
-use super::facts::{ChatName, PrefixId};
+use super::facts::{ChatName, PrefixId, channel_of};
 use super::reply::{Effect, EndReason};
 use super::state::Machine;
 use super::tables::TicketKey;
 use crate::types::{Incarnation, Prefix};
-
-/// The channel of a chat, as the chat's canonical string has it.
-pub(crate) fn channel_of(chat: &str) -> &str {
-    chat.split(':').next().unwrap_or(chat)
-}
 
 impl Machine {
     /// The lead a chat's channel belongs to, where it does.

@@ -1,144 +1,30 @@
 //! Deadlines of chats, which become journaled messages when they are due (guarantees DU3, DU4).
 //!
-//! A deadline is an ordinary row: its key is [`DEADLINE_ROWS`] followed by the chat key, and its value is the due time
-//! in decimal milliseconds. It is therefore written in a turn's commit, and is part of every snapshot and backup.
-//! [`DeadlineIndex`] sorts these rows by due time.
-//!
 //! [`Command::FireDeadlines`](super::Command::FireDeadlines) replaces due rows with messages. A message uses much more
 //! memory than a row, so a due row stays while its channel has no replica or has too many unhandled deadline messages.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use compact_str::CompactString;
 
-use super::channel_owners::channel_of;
-use super::command::{RowKey, Table};
+use super::deadline_rows::{
+    BODY_START, Channel, DeadlineIndex, deadline_chat, deadline_row, deadline_rows, due_ms,
+};
 use super::digest;
-use super::facts::RowFacts;
+use super::facts::channel_of;
 use super::index::turn_of;
 use super::levels::LEVEL_DURABLE_STEPS;
 use super::records::JournalRecord;
 use super::reply::{Effect, Reply};
 use super::state::Machine;
-use super::tables::Tables;
 use crate::types::{Incarnation, Prefix};
-
-/// The key prefix of deadline rows.
-pub(crate) const DEADLINE_ROWS: &str = "botmesh.deadline/";
 
 /// The [kind](crate::types::Message::kind) of the message that a chat receives when its deadline is due.
 pub const KIND_DEADLINE: &str = "botmesh.deadline";
-
-/// The start of such a message's JSON. A bot encodes `id` first, so no other message starts with these bytes.
-const BODY_START: &str = r#"{"type":"botmesh.deadline","#;
-
-/// The latest due time. With more digits, the row's value would not stay in memory.
-pub(crate) const DUE_MS_MAX: u64 = 9_999_999_999_999_999;
 
 /// The number of deadlines that one command fires. Changing it needs a new protocol version.
 pub(crate) const FIRED_PER_COMMAND_MAX: usize = if cfg!(test) { 2 } else { 256 };
 
 /// The number of unhandled deadline messages in one channel. Changing it needs a new protocol version.
 pub(crate) const UNHANDLED_MAX: u32 = if cfg!(test) { 3 } else { 10_000 };
-
-/// Returns the row that holds a chat's deadline.
-pub(crate) fn deadline_row(prefix: &Prefix, chat: &str) -> RowKey {
-    RowKey { table: Table::Kv, prefix: prefix.clone(), key: [DEADLINE_ROWS, chat].concat() }
-}
-
-/// Returns the chat key in the key of a deadline row.
-pub(crate) fn deadline_chat(table: Table, key: &str) -> Option<&str> {
-    key.strip_prefix(DEADLINE_ROWS).filter(|_| table == Table::Kv)
-}
-
-/// Returns a deadline row's due time. A row that expires or holds no number is not a deadline.
-fn due_ms(row: &RowFacts) -> Option<u64> {
-    str::from_utf8(&row.inline).ok().filter(|_| row.expires_ms.is_none())?.parse().ok()
-}
-
-type Channel = (Prefix, CompactString);
-
-/// Finds the next deadline of each channel.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct DeadlineIndex {
-    /// The due time, and the part of the chat key after the channel.
-    pending: BTreeMap<Channel, BTreeSet<(u64, CompactString)>>,
-    /// The number of deadline messages in the journal.
-    unhandled: BTreeMap<Channel, u32>,
-}
-
-impl DeadlineIndex {
-    pub(crate) fn build(tables: &Tables) -> Self {
-        let mut index = Self::default();
-        for (prefix, _) in tables.prefixes.iter() {
-            for (key, row) in deadline_rows(tables, prefix, "") {
-                index.row_changed(&key, None, Some(&row));
-            }
-        }
-        for (key, record) in tables.journal.iter() {
-            if let Some(ticket) = tables.tickets.get(key) {
-                index.journaled(&ticket.queue.prefix, record);
-            }
-        }
-        index
-    }
-
-    /// Updates the index after any row was written or deleted.
-    pub(crate) fn row_changed(
-        &mut self,
-        key: &RowKey,
-        old: Option<&RowFacts>,
-        new: Option<&RowFacts>,
-    ) {
-        let Some(chat) = deadline_chat(key.table, &key.key) else { return };
-        let (channel, rest) = chat.split_at(channel_of(chat).len());
-        let channel: Channel = (key.prefix.clone(), channel.into());
-        let pending = self.pending.entry(channel.clone()).or_default();
-        if let Some(due_ms) = old.and_then(due_ms) {
-            pending.remove(&(due_ms, rest.into()));
-        }
-        if let Some(due_ms) = new.and_then(due_ms) {
-            pending.insert((due_ms, rest.into()));
-        }
-        if pending.is_empty() {
-            self.pending.remove(&channel);
-        }
-    }
-
-    /// Updates the index after any message was added to the journal.
-    pub(crate) fn journaled(&mut self, prefix: &Prefix, record: &JournalRecord) {
-        if let Some(channel) = deadline_channel(prefix, record) {
-            *self.unhandled.entry(channel).or_default() += 1;
-        }
-    }
-
-    /// Updates the index after any message was removed from the journal.
-    pub(crate) fn handled(&mut self, prefix: &Prefix, record: &JournalRecord) {
-        let Some(channel) = deadline_channel(prefix, record) else { return };
-        if let Some(count) = self.unhandled.remove(&channel).filter(|count| *count > 1) {
-            self.unhandled.insert(channel, count - 1);
-        }
-    }
-}
-
-/// Returns the channel of a deadline message, or `None` for any other message.
-fn deadline_channel(prefix: &Prefix, record: &JournalRecord) -> Option<Channel> {
-    let is_deadline = record.body.starts_with(BODY_START.as_bytes());
-    is_deadline.then(|| (prefix.clone(), record.channel.as_str().into()))
-}
-
-/// Returns the deadline rows of the chats whose keys start with `stem`.
-fn deadline_rows<'a>(
-    tables: &'a Tables,
-    prefix: &Prefix,
-    stem: &str,
-) -> impl Iterator<Item = (RowKey, RowFacts)> + use<'a> {
-    let first = deadline_row(prefix, stem);
-    let rows = tables.rows.range(&first).map(|(key, row, _)| (key, row));
-    rows.take_while(move |(key, _)| {
-        key.table == first.table && key.prefix == first.prefix && key.key.starts_with(&first.key)
-    })
-}
 
 /// Returns the message for a deadline. Its bytes are replicated state, so they must not depend on `Message`.
 pub(crate) fn deadline_message(chat: &str, due_ms: u64, revision: u64) -> JournalRecord {

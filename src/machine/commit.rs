@@ -10,8 +10,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::chat_deadlines::deadline_chat;
 use super::command::{Admit, Authority, Expect, Op, Outgoing, QueueKey, QueueKind, RowKey};
+use super::deadline_rows::deadline_chat;
 use super::dedupe::Marks;
 use super::digest::Digest;
 use super::facts::{ChatName, send_digest};

@@ -27,6 +27,11 @@ pub(crate) fn is_keys_row(key: &RowKey) -> bool {
     key.table == Table::Kv && key.key.starts_with(KEYS_ROW)
 }
 
+/// The channel of a chat, as the chat's canonical string has it.
+pub(crate) fn channel_of(chat: &str) -> &str {
+    chat.split(':').next().unwrap_or(chat)
+}
+
 /// A value up to this length is not worth a read from disk.
 const INLINE_BYTES_MAX: usize = 16;
 

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::arrivals::Arrivals;
-use super::chat_deadlines::DeadlineIndex;
 use super::command::{IdempotencyKey, QueueKey, QueueKind, SessionKind};
+use super::deadline_rows::DeadlineIndex;
 use super::digest_set::DigestSet;
 use super::facts::{ChatName, Outbox, PrefixId, keys_row};
 use super::idle::IdleQueues;

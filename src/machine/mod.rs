@@ -16,7 +16,7 @@
 //! | `sessions`, `processes`, `queues`, `line`, `idle`, `locks` | who lives, who waits, who holds |
 //! | `channel_owners` | channels that belong to whoever leads them |
 //! | `rows`, `commit`, `journal`, `outbox`, `tasks`, `keyed` | what is written, and under whose authority |
-//! | `chat_deadlines` | deadlines of chats, which become messages |
+//! | `deadline_rows`, `chat_deadlines` | deadlines of chats, which become messages |
 //! | `calls` | what dead letters, expired checkpoints and restores do to recorded calls |
 //! | `dedupe`, `arrivals` | message ids seen, and in which order |
 //! | `session_reaper` | the end of a session that holds much, in slices |
@@ -43,6 +43,7 @@ pub(crate) mod channel_owners;
 pub(crate) mod chat_deadlines;
 pub(crate) mod command;
 pub(crate) mod commit;
+pub(crate) mod deadline_rows;
 pub(crate) mod dedupe;
 pub(crate) mod digest;
 pub(crate) mod digest_set;

@@ -2,7 +2,7 @@
 
 use super::row_kinds::DEADLINES;
 use super::{Expect, Op};
-use crate::machine::chat_deadlines::DUE_MS_MAX;
+use crate::machine::deadline_rows::DUE_MS_MAX;
 use crate::types::ChatKey;
 
 impl Op {

@@ -2,7 +2,7 @@
 
 use super::{CommitError, Op, RekeyError};
 use crate::group::ExecuteError;
-use crate::machine::chat_deadlines::deadline_chat;
+use crate::machine::deadline_rows::deadline_chat;
 use crate::machine::{Limit, Refusal, Reply};
 use crate::types::{ChatKey, KEY_BYTES_MAX, RowKey, VALUE_BYTES_MAX};
 

@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 
 use super::{Expect, Op, user_key};
 use crate::machine::calls::{CALLS_SUFFIX, SALT_ROW};
-use crate::machine::chat_deadlines::DEADLINE_ROWS;
+use crate::machine::deadline_rows::DEADLINE_ROWS;
 use crate::machine::files::FILE_ROWS;
 use crate::types::{ChatKey, RowKey, Table};
 

@@ -10,7 +10,7 @@ use proptest_state_machine::{ReferenceStateMachine, StateMachineTest, prop_state
 
 use super::kit::*;
 use super::model::Model;
-use crate::machine::chat_deadlines::deadline_row;
+use crate::machine::deadline_rows::deadline_row;
 use crate::machine::paged::tests::FakeFile;
 use crate::machine::*;
 use crate::types::*;

@@ -2,6 +2,7 @@
 
 use super::kit::*;
 use crate::machine::chat_deadlines::*;
+use crate::machine::deadline_rows::deadline_row;
 use crate::machine::encoding::encode;
 use crate::machine::*;
 use crate::types::*;

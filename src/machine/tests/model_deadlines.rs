@@ -3,6 +3,7 @@
 use super::kit::{p, turn};
 use super::model::{KeptFence, Life, Model};
 use crate::machine::chat_deadlines::*;
+use crate::machine::deadline_rows::deadline_row;
 use crate::machine::*;
 use crate::types::*;
 
