@@ -2,6 +2,7 @@
 
 mod answers;
 mod checks;
+mod signals;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -68,6 +69,7 @@ pub struct BotBuilder {
     retry_if: Option<RetryIf>,
     access: Option<Access>,
     remembered: usize,
+    signal_token: Option<String>,
 }
 
 impl fmt::Debug for BotBuilder {
@@ -365,6 +367,7 @@ impl BotBuilder {
         let providers = self.check_providers(&mut faults);
         let flows = self.check_flows(&mut faults);
         self.check_routes(&mut faults);
+        let signals = self.check_signals(&mut faults);
         let zone = self.time_zone.as_deref().map(calendar::time_zone);
         let zone = zone.and_then(|zone| zone.map_err(|fault| faults.push(fault)).ok());
         let carriers = self.carriers(&mut faults);
@@ -393,6 +396,7 @@ impl BotBuilder {
         let services = Services {
             people,
             flows: flows.iter().map(|(name, flow)| (*name, flow.plan.version)).collect(),
+            signals,
             begin_turn: OnceLock::new(),
             platforms: providers.iter().map(|(id, one)| (id.clone(), one.platform())).collect(),
             providers,

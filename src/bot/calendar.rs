@@ -28,6 +28,12 @@ pub(crate) fn time_zone(name: &str) -> Result<TimeZone, Fault> {
     })
 }
 
+fn stamp_day(message: &mut Message, day: Date) {
+    if sent_at(message).is_none() && (message.extra.is_null() || message.extra.is_object()) {
+        message.extra[RECEIVED_ON] = Value::String(day.to_string());
+    }
+}
+
 /// See the module.
 #[derive(Clone)]
 pub(crate) struct Calendar {
@@ -42,14 +48,15 @@ impl Calendar {
 
     /// Records today's date in the messages that have no time. Does nothing without a time zone.
     pub(crate) fn stamp(&self, messages: &mut [Message]) {
-        if !self.has_zone() {
-            return;
+        if self.has_zone() {
+            messages.iter_mut().for_each(|message| stamp_day(message, self.today()));
         }
-        for message in messages.iter_mut().filter(|message| sent_at(message).is_none()) {
-            if message.extra.is_null() || message.extra.is_object() {
-                message.extra[RECEIVED_ON] = Value::String(self.today().to_string());
-            }
-        }
+    }
+
+    /// Records the day that a message has now, so that it has the same day when it is replayed later.
+    pub(crate) fn pin_day(&self, message: &mut Message) {
+        let day = self.day_of(message);
+        stamp_day(message, day);
     }
 
     /// Returns the day on which a message was sent.

@@ -2,6 +2,7 @@
 
 mod retry_after;
 mod runtime;
+mod signal;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use crate::store::{CommitError, StoreError};
 
 pub use retry_after::RetryAfter;
 pub use runtime::RuntimeError;
+pub use signal::SignalError;
 
 /// A boxed error. Handlers and steps can fail with any error type.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -109,7 +111,7 @@ pub enum ConvoError {
     /// The requested sleep is at least as long as the step timeout, so the step could never finish.
     #[error(
         "cannot sleep for {asked:?} because the step timeout is {settle:?}; increase \
-             step_timeout, or wait with Ask::timeout or a reminder"
+             step_timeout, or make the flow persistent and enable durability"
     )]
     SleepTooLong {
         /// The requested sleep duration.
@@ -121,6 +123,9 @@ pub enum ConvoError {
     /// later, while the step is waiting for the answer.
     #[error(transparent)]
     Send(ReplyError),
+    /// The step cannot wait for a signal.
+    #[error(transparent)]
+    Signal(#[from] SignalError),
 }
 
 impl ConvoError {

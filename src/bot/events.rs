@@ -115,7 +115,8 @@ pub enum Event {
         attempts: u32,
     },
     /// [`BotHandle::enter`](super::BotHandle::enter) did not start its flow because the chat is
-    /// already in a conversation.
+    /// already in a conversation. This also applies to a handler that enters a flow while the
+    /// conversation sleeps or waits for a signal.
     NotEntered {
         /// The chat key.
         key: String,
@@ -142,6 +143,35 @@ pub enum Event {
         from: ChatKey,
         /// The chat's new key.
         to: ChatKey,
+    },
+    /// A resumed step asked a different question than before, so it could not use all stored answers.
+    AnswersDropped {
+        /// The chat key.
+        key: String,
+        /// The flow's name.
+        flow: String,
+        /// The step's name.
+        step: String,
+        /// The number of answers that were dropped.
+        count: usize,
+    },
+    /// A conversation had no open question for a user's message, and no route handled the message.
+    /// See [`Flow::busy_message`](super::Flow::busy_message).
+    MessageUnhandled {
+        /// The chat key.
+        key: String,
+        /// The flow's name.
+        flow: String,
+        /// The message's id.
+        id: String,
+    },
+    /// A handler or step that ran again produced different content for a reply that was already
+    /// sent. This is reported once per run.
+    ReplyChanged {
+        /// The chat key.
+        key: String,
+        /// The id of the first reply that differs.
+        id: String,
     },
     /// An error occurred. The bot keeps running.
     Error {
@@ -258,6 +288,25 @@ fn trace(event: &Event) {
                 %key, call = %name,
                 "an earlier run made a call that the last run did not ask for; check whether its \
                  effect has to be undone"
+            );
+        }
+        Event::AnswersDropped { key, flow, step, count } => {
+            tracing::warn!(
+                key = %shown(key), %flow, %step, count,
+                "a resumed step asked a different question, so stored answers were dropped"
+            );
+        }
+        Event::MessageUnhandled { key, flow, id } => {
+            tracing::info!(
+                key = %shown(key), %flow, %id,
+                "the conversation has no open question, and no route handles the message"
+            );
+        }
+        Event::ReplyChanged { key, id } => {
+            let id = id_of(id, key);
+            tracing::warn!(
+                key = %shown(key), %id,
+                "a retry produced different content for a reply that was already sent"
             );
         }
         Event::Receipt { receipt } => tracing::debug!(

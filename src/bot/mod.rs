@@ -88,7 +88,7 @@
 //! - If a replica fails, another one resumes each [persistent](Flow::persistent) or
 //!   [forwarded](Flows::Forward) flow at its current step. The [`Fallback`] applies to all other
 //!   conversations.
-//! - Timeouts and idle reminders fire only while the replica holds the chat's turn.
+//! - A persistent flow also retains every answer of its current step, its timers and its signals.
 //!
 //! Wrap external side effects, such as payments, in [`Ctx::once`] or [`Convo::once`]. Otherwise,
 //! they are repeated when a handler or step runs again.
@@ -134,17 +134,19 @@ use turn::runtime::Runtime;
 pub use activity::ActivitySlot;
 pub use admin::PeopleError;
 pub use admin::chat_status::{ChatStatus, ConversationStatus};
+pub use admin::signal::SendSignal;
 pub use builder::BotBuilder;
 pub use calls::{AtMostOnce, Call, CallError, Once};
 pub use context::Ctx;
 pub use conversation::{
-    Ask, Convo, Dialogue, Flow, FlowId, Idle, Next, Script, State, Steps, Verify, Within,
+    Ask, Convo, Dialogue, Flow, FlowId, Idle, Next, Script, State, Steps, Verify, WaitFor,
+    WaitWithin, Within,
 };
 pub use coordination::Coordination;
 pub use delivery::undelivered::Undelivered;
 pub use error::{
     BotError, BoxError, BuildError, ConvoError, EnterError, Fault, ReplyError, Result, RetryAfter,
-    RuntimeError, SharedError, UserError,
+    RuntimeError, SharedError, SignalError, UserError,
 };
 pub use events::{Event, Events, FollowReason, HandoverOutcome, Interruption};
 pub use handle::{BotHandle, PostError};

@@ -83,6 +83,8 @@ pub(crate) struct TuningArgs {
     webchat: Option<String>,
     #[arg(long, value_name = "MODE")]
     webhook_replies: Option<String>,
+    #[arg(long, value_name = "TOKEN")]
+    signal_token: Option<String>,
     #[arg(long, value_name = "TIME")]
     shutdown_timeout: Option<String>,
     #[arg(long, hide = true)]
@@ -170,6 +172,7 @@ impl TuningArgs {
         layers.flag("demo_webhook", self.no_demo_webhook.then(|| "false".to_owned()));
         layers.flag("webchat", self.webchat.clone());
         layers.flag("webhook_replies", self.webhook_replies.clone());
+        layers.flag("signal_token", self.signal_token.clone());
         layers.flag("shutdown_timeout", self.shutdown_timeout.clone());
         layers.flag("stop_within", self.stop_within.clone());
         self.tls.layer(layers);

@@ -92,6 +92,10 @@ impl Draft {
             tracing::warn!("ignoring an option set in this program's code: {why}");
         }
         apply_defaults(&options, layers, settings);
+        // The builder validates the token, because an error here would print it.
+        if let Some(token) = layers.read("signal_token", |token| Ok(token.to_owned()))? {
+            builder = builder.signal_token(token);
+        }
         Ok(Self { builder, options, frame: program.frame(settings.demo_webhook) })
     }
 

@@ -60,6 +60,7 @@ pub(crate) fn built_in(
         stop,
     };
     http::public::webhooks(webhooks)
+        .merge(http::signals::router(bot))
         .merge(http::webchat::router_with(bot.store(), page, pages, settings.webchat))
         .layer(http::webchat::cors(nodes))
 }

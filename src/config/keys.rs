@@ -239,6 +239,12 @@ pub const KEYS: &[Key] = &[
          signature.",
     ),
     key(
+        "signal_token",
+        "none",
+        "Bearer token that enables `POST /signals/NAME` on the public listener. Set it in the \
+         environment or in the configuration file, because other users can read a flag.",
+    ),
+    key(
         "witness",
         "false",
         "Run as a witness: a node that votes and stores data, but does not run the bot. Use one \

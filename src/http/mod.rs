@@ -32,6 +32,7 @@ pub mod listen;
 pub mod metrics;
 pub mod operate;
 pub mod public;
+pub(crate) mod signals;
 pub mod webchat;
 
 mod body;

@@ -19,7 +19,7 @@ use super::error::ApiError;
 use super::gate::Gate;
 use super::response_budget::ResponseBudget;
 use super::slow_bodies::SlowBodies;
-use super::{body, descriptors, outage, webchat as chat_page};
+use super::{body, descriptors, outage, signals, webchat as chat_page};
 use crate::bot::Bot;
 use crate::provider::{ChatAccess, Link, Webhook, WebhookRequest, WebhookResponse, webchat};
 use crate::store::Store;
@@ -56,7 +56,8 @@ impl Bot {
             hooks: self.webhooks().into_iter().collect(),
             link: self.link(),
             store: self.store(),
-        });
+        })
+        .merge(signals::router(self));
         if !self.has_provider(webchat::CHANNEL) {
             return hooks;
         }
@@ -80,6 +81,7 @@ pub fn router(bot: &Bot, page: chat_page::Options) -> Router {
     });
     let cors = chat_page::cors(page.nodes.clone());
     hooks
+        .merge(signals::router(bot))
         .merge(chat_page::router_with(
             bot.store(),
             page,

@@ -86,6 +86,8 @@ row_kinds! {
     FIRST_CONTACTS = ("first_message", "botmesh.contact/", Owner::Chat);
     RECENT_INPUT = ("recent_input", "botmesh.input/", Owner::Chat);
     BUTTON_TITLES = ("button_titles", "botmesh.titles/", Owner::Chat);
+    /// The replies that a handler or step has sent while its message is not acknowledged yet.
+    SENT_REPLIES = ("sent_replies", "botmesh.sent/", Owner::Chat);
 
     TAGS = ("tags", "botmesh.said/", Owner::ChatDigest);
     /// The replicas that did not know a message's flow.
@@ -93,6 +95,8 @@ row_kinds! {
     /// Leads to the rows of the `ChatDigest` kinds, so it moves after them.
     MEMBERS = ("group_member", "botmesh.member/", Owner::Chat);
     RECEIPTS = ("receipts", "botmesh.receipts/", Owner::ChatItems);
+    /// The idempotency keys of accepted signals.
+    SIGNAL_KEYS = ("signal_keys", "botmesh.signal/", Owner::ChatItems);
 
     DEFERRED = ("deferred", "botmesh.later:", Owner::Field);
     RECIPIENTS = ("broadcasts", "botmesh.broadcast-chats/", Owner::Recipients);

@@ -4,10 +4,12 @@
 //! |---|---|
 //! | `chat_status` | how a chat stands, for operators |
 //! | `handoff` | starts and ends a human handoff |
+//! | `signal` | sends a signal to a conversation |
 //! | `undelivered` | lists, resends and deletes undelivered replies |
 
 pub(crate) mod chat_status;
 mod handoff;
+pub(crate) mod signal;
 mod undelivered;
 
 use serde_json::Value;

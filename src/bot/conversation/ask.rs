@@ -16,15 +16,25 @@ use std::time::Duration;
 use super::convo::Convo;
 use super::core::Core;
 use super::input::{number, yes_and_no};
-use crate::bot::error::ConvoError;
+use super::log::{Awaited, Ending, Outcome};
+use super::shown::Shown;
+use crate::bot::error::{ConvoError, ReplyError};
 use crate::content::positions::whole_number;
 use crate::content::{Button, Content};
+use crate::provider::SendError;
 use crate::types::Message;
 
 /// What becomes of an answer: a value, or the text to ask again with (`None` = the question).
 type Read<T> = Result<T, Option<String>>;
 type Reading<T> = Pin<Box<dyn Future<Output = Read<T>> + Send>>;
-type Reader<T> = Box<dyn Fn(Arc<Message>) -> Reading<T> + Send + Sync>;
+type Reader<T> = Box<dyn Fn(Arc<Message>, Validators) -> Reading<T> + Send + Sync>;
+
+/// Whether `check` and `verify` run. They do not for a stored answer, which they have accepted before.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Validators {
+    Run,
+    Skip,
+}
 
 /// The trait bound for validators passed to [`Ask::verify`].
 ///
@@ -72,6 +82,8 @@ struct Question {
     words: Option<yes_and_no::Words>,
     attempts: Option<u32>,
     exhausted: Option<Box<Content>>,
+    /// Whether the meaning of an answer depends on the day on which it was sent.
+    depends_on_day: bool,
 }
 
 impl Question {
@@ -108,7 +120,7 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
         content: Content,
         read: impl Fn(&Message) -> Option<T> + Send + Sync + 'static,
     ) -> Self {
-        let read: Reader<T> = Box::new(move |message| {
+        let read: Reader<T> = Box::new(move |message, _| {
             let value = read(&message).ok_or(None);
             Box::pin(std::future::ready(value))
         });
@@ -118,6 +130,7 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
             words: None,
             attempts: None,
             exhausted: None,
+            depends_on_day: false,
         };
         Self { convo, question, read }
     }
@@ -176,10 +189,10 @@ impl<'c, S> Ask<'c, S, String> {
         question.add_buttons(buttons);
         question.closed = true;
         Arc::make_mut(&mut question.content).numbers_many = true;
-        let read: Reader<T> = Box::new(move |message| {
+        let read: Reader<T> = Box::new(move |message, validators| {
             let at = message.choice().and_then(|one| ids.iter().position(|id| *id == one.id));
             let value = at.map(|at| values[at].clone()).ok_or(None);
-            let before = read(message);
+            let before = read(message, validators);
             Box::pin(async move { before.await.and(value) })
         });
         Ask { convo, question, read }
@@ -197,12 +210,12 @@ impl<'c, S> Ask<'c, S, String> {
         question.add_buttons([yes, no]);
         question.closed = true;
         question.words = Some(words);
-        let read: Reader<bool> = Box::new(move |message| {
+        let read: Reader<bool> = Box::new(move |message, validators| {
             let tapped = message.choice();
             let tapped = tapped.and_then(|one| shown.iter().find(|(id, _)| *id == one.id));
             let value =
                 tapped.map(|(_, answer)| *answer).or_else(|| words.read(as_word(&message)?));
-            let before = read(message);
+            let before = read(message, validators);
             Box::pin(async move { before.await.and(value.ok_or(None)) })
         });
         Ask { convo, question, read }
@@ -224,9 +237,9 @@ impl<'c, S> Ask<'c, S, String> {
         let others = others.into_iter().map(|(button, value)| (button.into(), Some(value)));
         let Ask { convo, mut question, read } = self.one_of([yes].into_iter().chain(others));
         question.words = Some(words);
-        let read: Reader<Option<T>> = Box::new(move |message| {
+        let read: Reader<Option<T>> = Box::new(move |message, validators| {
             let yes = as_word(&message).and_then(|text| words.read(text)) == Some(true);
-            let value = read(message);
+            let value = read(message, validators);
             Box::pin(
                 async move { value.await.or_else(|again| if yes { Ok(None) } else { Err(again) }) },
             )
@@ -255,11 +268,15 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
         stage: impl Fn(T, &Message) -> Read<U> + Send + Sync + 'static,
     ) -> Ask<'c, S, U> {
         let (read, stage) = (self.read, Arc::new(stage));
-        let read: Reader<U> = Box::new(move |message| {
-            let (value, stage) = (read(message.clone()), stage.clone());
+        let read: Reader<U> = Box::new(move |message, validators| {
+            let (value, stage) = (read(message.clone(), validators), stage.clone());
             Box::pin(async move { stage(value.await?, &message) })
         });
         Ask { convo: self.convo, question: self.question, read }
+    }
+
+    pub(super) fn depend_on_day(&mut self) {
+        self.question.depends_on_day = true;
     }
 
     pub(super) fn convo(&self) -> &Convo<S> {
@@ -277,8 +294,8 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
     /// ```
     pub fn otherwise(self, text: impl Into<String>) -> Self {
         let (read, text) = (self.read, again(text));
-        let read: Reader<T> = Box::new(move |message| {
-            let (value, text) = (read(message), text.clone());
+        let read: Reader<T> = Box::new(move |message, validators| {
+            let (value, text) = (read(message, validators), text.clone());
             Box::pin(async move { value.await.map_err(|_| text) })
         });
         Self { read, ..self }
@@ -292,10 +309,18 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
         F: Fn(&T) -> Result<(), E> + Send + Sync + 'static,
         E: Into<String>,
     {
-        self.then(move |value| match check(&value) {
-            Ok(()) => Ok(value),
-            Err(fault) => Err(again(fault)),
-        })
+        let (read, check) = (self.read, Arc::new(check));
+        let read: Reader<T> = Box::new(move |message, validators| {
+            let (value, check) = (read(message, validators), check.clone());
+            Box::pin(async move {
+                let value = value.await?;
+                if validators == Validators::Run {
+                    check(&value).map_err(again)?;
+                }
+                Ok(value)
+            })
+        });
+        Self { read, ..self }
     }
 
     /// Like [`Ask::check`], but for an async validator, such as a database lookup.
@@ -321,12 +346,14 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
         E: Into<String> + 'static,
     {
         let read = self.read;
-        let read: Reader<T> = Box::new(move |message| {
-            let (value, check) = (read(message), check.clone());
+        let read: Reader<T> = Box::new(move |message, validators| {
+            let (value, check) = (read(message, validators), check.clone());
             Box::pin(async move {
                 let value = value.await?;
-                let checked = check.run(&value).await;
-                checked.map_err(again)?;
+                if validators == Validators::Run {
+                    let checked = check.run(&value).await;
+                    checked.map_err(again)?;
+                }
                 Ok(value)
             })
         });
@@ -358,8 +385,9 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
     /// Limits how long the question waits. Awaiting it then yields `None` if no answer arrives
     /// within `time`.
     ///
-    /// The timer restarts whenever the question is repeated, and when another replica takes over
-    /// the chat.
+    /// The timer restarts whenever the question is repeated after an invalid answer. In a persistent
+    /// flow with durability, it is replicated and fires on time after a failover or restart. In other
+    /// conversations, it restarts when another replica takes over the chat.
     #[doc(alias = "within")]
     pub fn timeout(self, time: Duration) -> Within<'c, S, T> {
         Within { ask: self, time }
@@ -392,11 +420,33 @@ async fn asked<T: Send + 'static>(
     within: Option<Duration>,
 ) -> Result<Option<T>, ConvoError> {
     let mut question = core.begin_question();
+    let prompt = Shown::prompt_of(&asked.content);
+    let awaited = Awaited::Question(prompt.clone());
+    if let Some(ending) = core.recall(&awaited, false).await {
+        let outcome = Box::new(Outcome { awaited, ending });
+        return Box::pin(replayed(&core, outcome, &read, within.is_some())).await;
+    }
+    if !core.continue_stored_question(&mut question, &prompt) {
+        return core.diverge(None).await;
+    }
+    drop(prompt);
     let mut said = asked.content.clone();
     loop {
         let shown = core.show(question, &asked.content)?;
         core.ask(said).await?;
-        let Some(message) = core.answer(question, within).await? else { return Ok(None) };
+        let message = match core.answer(awaited.clone(), question, within).await {
+            Ok(Some(message)) => message,
+            Ok(None) => {
+                core.record(awaited, || Ending::Elapsed);
+                return Ok(None);
+            }
+            Err(error) => {
+                if let ConvoError::Send(ReplyError::Provider(error)) = &error {
+                    core.record(awaited, || undelivered(error));
+                }
+                return Err(error);
+            }
+        };
         let is_hedged = message.choice().is_none()
             && asked.words.is_some_and(|words| words.is_hedged(&message.text));
         let message = if is_hedged { Some(message) } else { shown.read(message, asked.closed) };
@@ -405,8 +455,17 @@ async fn asked<T: Send + 'static>(
             said = asked.content.clone();
             continue;
         };
-        match read(message).await {
-            Ok(value) => return Ok(Some(value)),
+        match read(message.clone(), Validators::Run).await {
+            Ok(value) => {
+                let calendar = asked.depends_on_day.then(|| core.scope()).transpose()?;
+                let calendar = calendar.map(|scope| scope.calendar());
+                core.record(awaited, || {
+                    let mut message = Box::new(Arc::unwrap_or_clone(message));
+                    calendar.iter().for_each(|calendar| calendar.pin_day(&mut message));
+                    Ending::Answer(message)
+                });
+                return Ok(Some(value));
+            }
             Err(again) => said = asked.again(again),
         }
         question.tries += 1;
@@ -415,9 +474,55 @@ async fn asked<T: Send + 'static>(
                 core.say(*last).await?;
             }
             core.exhausted();
+            core.calls.answered(None);
+            core.record(awaited, || Ending::Exhausted(attempts));
             return Err(ConvoError::AttemptsExhausted { attempts });
         }
     }
+}
+
+/// Returns the result that a question had before its step was interrupted.
+async fn replayed<T: Send + 'static>(
+    core: &Core,
+    outcome: Box<Outcome>,
+    read: &Reader<T>,
+    has_timeout: bool,
+) -> Result<Option<T>, ConvoError> {
+    core.calls.answered(None);
+    let result = match &outcome.ending {
+        Ending::Answer(message) => {
+            let message = Arc::new(Message::clone(message));
+            core.hear_again(message.clone());
+            read(message, Validators::Skip).await.ok().map(|value| Ok(Some(value)))
+        }
+        Ending::Elapsed => has_timeout.then_some(Ok(None)),
+        Ending::Exhausted(attempts) => {
+            core.exhausted();
+            Some(Err(ConvoError::AttemptsExhausted { attempts: *attempts }))
+        }
+        Ending::Undelivered { why, window_closed } => {
+            let why = why.clone();
+            let error = match window_closed {
+                true => SendError::WindowClosed { why },
+                false => SendError::Refused { why },
+            };
+            Some(Err(ConvoError::Send(error.into())))
+        }
+        Ending::Paused(_) | Ending::Signal(_) => None,
+    };
+    // The question now parses its answer differently, or has lost its timeout.
+    let Some(result) = result else { return core.diverge(Some(outcome)).await };
+    let Outcome { awaited, ending } = *outcome;
+    core.record(awaited, || ending);
+    result
+}
+
+fn undelivered(error: &SendError) -> Ending {
+    let why = match error {
+        SendError::WindowClosed { why } | SendError::Refused { why } => why.clone(),
+        error => error.to_string(),
+    };
+    Ending::Undelivered { why, window_closed: matches!(error, SendError::WindowClosed { .. }) }
 }
 
 type AnswerFuture<'c, T> = Pin<Box<dyn Future<Output = Result<T, ConvoError>> + Send + 'c>>;

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::core::{Core, FirstAnswer, MidStep, StepPosition, Wait};
 use super::flow::AnyFlow;
+use super::log::{Awaited, Log, OpenWait};
 use super::shown::Shown;
 use super::trail::Trail;
 use crate::bot::calls::record::Mark;
@@ -74,6 +75,9 @@ pub(crate) struct Checkpoint {
     /// The way it came.
     #[serde(default, skip_serializing_if = "Trail::is_empty")]
     pub(crate) trail: Trail,
+    /// The outcomes, timers and signals of a persistent flow, if it has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) log: Option<Log>,
     /// Identifies the visit for recorded calls, unless `conversation` and `visit` do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) calls: Option<Mark>,
@@ -168,6 +172,8 @@ pub(crate) struct Writing<'a> {
     pub(crate) answer_bytes_max: usize,
     /// The state it began with, where it is to be kept.
     pub(crate) initial: Option<&'a Value>,
+    /// The id of the deadline or signal that is being handled, unless this write acknowledges it.
+    pub(crate) cause: Option<&'a str>,
 }
 
 impl Checkpoint {
@@ -179,7 +185,7 @@ impl Checkpoint {
             keeping => (keeping == Keeping::Ephemeral, None),
         };
         let answer = match stand.midway() {
-            Some(MidStep::Answered) => kept(&stand, writing),
+            Some(MidStep::Answered) if writing.cause.is_none() => kept(&stand, writing),
             _ => None,
         };
         let wait = |Wait { question, tries, .. }| Waits { question, tries };
@@ -203,6 +209,7 @@ impl Checkpoint {
             shown: core.shown().filter(|_| stub.is_none()).map(Arc::unwrap_or_clone),
             came_at: writing.ticket.and(core.came_at()),
             trail: if stub.is_some() { Trail::default() } else { core.trail() },
+            log: core.log(writing.cause),
             calls: core.calls.stored(stand.visit),
         })
     }
@@ -215,7 +222,7 @@ impl Checkpoint {
     /// The same, but its step runs again from its start and asks anew.
     pub(crate) fn asking_again(self) -> Self {
         let answer = KeptAnswer { sends: 0, tries: 0, message: None, again: true, unkept: false };
-        Self { waits: None, answer: Some(answer), ..self }
+        Self { waits: None, answer: Some(answer), log: self.log.map(Log::for_new_visit), ..self }
     }
 
     /// The same, gone back by a step, which runs again from its start.
@@ -230,7 +237,38 @@ impl Checkpoint {
     /// The same, but its step runs from its start, as a visit of its own: so nothing it says is taken for said.
     pub(crate) fn at_its_start(self) -> Self {
         let question = self.waits.map_or(1, |waits| waits.question.max(1));
-        Self { waits: Some(Waits { question, tries: 0 }), answer: None, ..self }
+        let log = self.log.map(Log::for_new_visit);
+        Self { waits: Some(Waits { question, tries: 0 }), answer: None, log, ..self }
+    }
+
+    /// Returns `true` if the step resumes by replaying its log.
+    pub(crate) fn is_replayable(&self) -> bool {
+        self.log.as_ref().is_some_and(Log::is_replayable)
+    }
+
+    /// Returns the open wait, if the log records it.
+    pub(crate) fn open_wait(&mut self) -> Option<&mut OpenWait> {
+        self.log.as_mut()?.wait.as_mut()
+    }
+
+    /// Returns the thing that the conversation waits for, if the log records it.
+    pub(crate) fn awaited(&self) -> Option<&Awaited> {
+        Some(&self.log.as_ref()?.wait.as_ref()?.awaited)
+    }
+
+    /// Returns `true` if the conversation sleeps or waits for a signal.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.awaited().is_some_and(|awaited| !awaited.is_question())
+    }
+
+    /// Returns the cluster time of the next timer.
+    pub(crate) fn deadline_ms(&self) -> Option<u64> {
+        self.log.as_ref()?.wait.as_ref()?.timeouts.as_ref()?.deadline_ms()
+    }
+
+    /// Returns the number of the send that contained the open question.
+    pub(crate) fn question_send(&self) -> Option<u32> {
+        self.asked.or(self.sends.checked_sub(1)).filter(|_| self.waits.is_some() && !self.is_busy())
     }
 
     pub(crate) fn encode(&self) -> Result<Vec<u8>, String> {
@@ -279,7 +317,7 @@ mod tests {
     use super::*;
 
     /// Rows as each release wrote them.
-    const GOLDEN: [&str; 3] = [
+    const GOLDEN: [&str; 6] = [
         r#"{"format":1,"flow":"order","fingerprint":"1:item,quantity","conversation":"m1.7",
             "step":"quantity","visit":2,"state":{"item":"tea"},"sends":1,"waits":{"question":0}}"#,
         r#"{"format":1,"flow":"order","fingerprint":"1:item,quantity","conversation":"m1.7",
@@ -289,11 +327,27 @@ mod tests {
             "answer":{"sends":1,"tries":2,"message":{"id":"m2","chat":"x:ann","text":"tea",
             "type":"voice","lang":"de"}},"ticket":9,"ephemeral":true,"stub":"a_later_one",
             "initial":{"item":""}}"#,
+        // A question with buttons, followed by an idle reminder.
+        r#"{"format":1,"flow":"order","fingerprint":"f","version":1,"conversation":"m1.7","step":"item","visit":1,"state":null,"sends":2,"asked":0,"waits":{"question":0},"shown":{"prompt":"1a2b3c4d","token":"5e6f7a8b","choices":[["t","Tea"]],"numbered":true,"ids_shown":true,"opaque":true}}"#,
+        // Protocol version 10: every kind of outcome, and a wait with timers.
+        r#"{"format":1,"flow":"order","fingerprint":"f","version":1,"conversation":"m1.7","step":"item","visit":1,"state":null,"sends":5,"waits":{"question":4},"log":{"outcomes":[{"awaited":{"question":"1a2b3c4d"},"ending":{"answer":{"id":"m2","chat":"x:ann","text":"tea","type":"text"}}},{"awaited":{"question":"2a2b3c4d"},"ending":"elapsed"},{"awaited":{"question":"3a2b3c4d"},"ending":{"exhausted":3}},{"awaited":{"question":"4a2b3c4d"},"ending":{"undelivered":{"why":"no","window_closed":true}}},{"awaited":"sleep","ending":{"paused":2}},{"awaited":{"signal":"paid"},"ending":{"signal":{"id":"s1","name":"paid","value":20}}}],"wait":{"awaited":{"question":"5a2b3c4d"},"timeouts":{"since_ms":1000,"lasts_ms":900,"resumes":true,"idle":{"after_ms":300,"text":"Hello?","ends":true,"sent":true}}},"signals":[{"id":"s2","name":"approved","value":true}],"lang":"de"}}"#,
+        // Protocol version 10: in the middle of a step.
+        r#"{"format":1,"flow":"order","fingerprint":"f","version":1,"conversation":"m1.7","step":"item","visit":1,"state":null,"sends":2,"ticket":9,"log":{"mark":{"sends":1,"posts":1,"answered":true},"cause":"deadline-1900-4","overflowed":true}}"#,
     ];
 
     #[test]
+    fn da5_shown_questions_and_logs_are_read_and_written_unchanged() {
+        GOLDEN[3..].iter().for_each(|row| crate::codec::golden::json::<Checkpoint>(row));
+        let [.., shown, waiting, overflowed] =
+            GOLDEN.map(|row| Checkpoint::decode(row.as_bytes()).unwrap());
+        assert_eq!((shown.question_send(), shown.is_replayable()), (Some(0), false));
+        assert_eq!((waiting.deadline_ms(), waiting.is_replayable()), (Some(1_900), true));
+        assert!(!overflowed.is_replayable());
+    }
+
+    #[test]
     fn case_h7_checkpoints_of_every_release_decode() {
-        let [waiting, entered, later] = GOLDEN.map(|row| Checkpoint::decode(row.as_bytes()));
+        let [waiting, entered, later, ..] = GOLDEN.map(|row| Checkpoint::decode(row.as_bytes()));
         let waiting = waiting.unwrap();
         assert_eq!(waiting.waits, Some(Waits { question: 0, tries: 0 }));
         assert_eq!((waiting.version, waiting.ephemeral, waiting.stub), (1, false, None));

@@ -181,7 +181,11 @@ where
 {
     let mut convo = Convo::new(state, core.clone());
     loop {
-        at = match script.clone().run(at, &mut convo).await {
+        let next = script.clone().run(at, &mut convo).await;
+        if next.is_ok() {
+            core.finish_step().await;
+        }
+        at = match next {
             Ok(Next(Transition::End)) => return Ended::End,
             Ok(Next(Transition::Switch)) => return Ended::Switch,
             Ok(Next(Transition::Goto(step))) => step,
@@ -228,7 +232,10 @@ where
         Ok(Box::pin(async move {
             let mut convo = Convo::new(state, core);
             match dialogue.run(&mut convo).await {
-                Ok(()) => Ended::End,
+                Ok(()) => {
+                    convo.core().clone().finish_step().await;
+                    Ended::End
+                }
                 Err(error) => Ended::Failed(error),
             }
         }))

@@ -114,9 +114,9 @@ impl<S> Convo<S> {
 
     /// Sets what happens if the user does not answer a question in this step within `after`.
     ///
-    /// The timer restarts at each question and ends with the step. It fires only while this replica
-    /// holds the chat's turn. A replica that takes over the chat restarts the timer when it replays
-    /// the step.
+    /// The timer restarts at each question and ends with the step. In a persistent flow with
+    /// durability, it is replicated and fires on time after a failover or restart. In other
+    /// conversations, a replica that takes over the chat restarts it.
     pub fn idle(&mut self, after: Duration, idle: Idle) {
         self.core.set_idle(after, idle);
     }
@@ -161,22 +161,6 @@ impl<S> Convo<S> {
     pub async fn hand_to_person(&self) -> Result {
         let scope = self.core.scope()?;
         if self.core.is_replaying() { Ok(()) } else { scope.hand_to_person().await }
-    }
-
-    /// Pauses the step for `time`, while holding the chat's turn.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`ConvoError::SleepTooLong`] unless `time` is shorter than the [step
-    /// timeout](crate::bot::Coordination::step_timeout).
-    pub async fn sleep(&mut self, time: Duration) -> Result<(), ConvoError> {
-        let scope = self.core.scope()?;
-        let limit = scope.step_timeout();
-        if time >= limit {
-            return Err(ConvoError::SleepTooLong { asked: time, settle: limit });
-        }
-        scope.sleep(time).await;
-        self.check()
     }
 
     /// Returns the key of the current chat.

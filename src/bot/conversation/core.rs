@@ -12,9 +12,11 @@
 //!    makes the same ids (guarantee G3).
 //! 4. A wait's end acts only through [`Core::due`], asked under a turn: a timer only wakes (guarantee B6).
 
+mod waits;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::task::{Poll, Waker};
+use std::task::Waker;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -25,11 +27,11 @@ use super::flow_id::Entering;
 pub use super::idle::Idle;
 use super::lent_turn::LentTurn;
 pub(crate) use super::position::{FirstAnswer, MidStep, StepPosition, Wait};
+use super::recorder::{Progress, Recorder};
 use super::shown::Shown;
 use super::trail::{Passed, Trail};
 use crate::bot::calls::position::Position;
 use crate::bot::error::ConvoError;
-use crate::clock::BootInstant;
 use crate::content::Content;
 use crate::content::taps::short_digest;
 use crate::coordinator::error::LostReason;
@@ -47,21 +49,6 @@ pub(crate) enum Given {
     Rejected(SendError),
 }
 
-/// What a timer finds.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Due {
-    /// Nothing any more, or not yet.
-    Nothing,
-    /// The user has been silent: say this, and wait on.
-    Idle(String),
-    /// The user has been silent: say this and end.
-    IdleEnd(String),
-    /// The question goes on without an answer.
-    NoAnswer,
-    /// The conversation ends.
-    Over,
-}
-
 /// How a conversation is begun from a checkpoint that waited at the first question of its step: the
 /// step runs from its start up to there, silently, and the message is the answer.
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +62,7 @@ pub(crate) struct Replay {
 /// A question that was begun.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Question {
-    number: u32,
+    pub(crate) number: u32,
     /// Answers it refused.
     pub(crate) tries: u32,
 }
@@ -108,6 +95,7 @@ struct Inner {
     origin: String,
     came_at: Option<u32>,
     trail: Trail,
+    recorder: Recorder,
 }
 
 /// See the module.
@@ -129,6 +117,7 @@ impl Core {
         replay: Option<Replay>,
         timeout: Option<Duration>,
         trail: Trail,
+        recorder: Recorder,
     ) -> Arc<Self> {
         Arc::new(Self {
             id,
@@ -154,6 +143,7 @@ impl Core {
                 origin: String::new(),
                 came_at: None,
                 trail,
+                recorder,
             }),
         })
     }
@@ -176,55 +166,12 @@ impl Core {
         if inner.replay.is_some() {
             return None;
         }
-        inner.stand.midway().map(|midway| (inner.stand.visit, midway))
-    }
-
-    /// Whether it waits for an answer.
-    pub(crate) fn waits(&self) -> bool {
-        self.inner.lock().stand.waits.is_some()
-    }
-
-    /// When a wait is due for something, and its number.
-    pub(crate) fn due_at(&self) -> Option<(BootInstant, u64)> {
-        let inner = self.inner.lock();
-        let wait = inner.stand.waits.as_ref()?;
-        Some((wait.due_at()?, wait.number))
-    }
-
-    /// Until when the wait may last by its own word.
-    pub(crate) fn waits_until(&self) -> Option<BootInstant> {
-        self.inner.lock().stand.waits.as_ref()?.until
-    }
-
-    /// What is due in this wait; what was said of idleness is not due again.
-    pub(crate) fn due(&self, number: u64, now: BootInstant) -> Due {
-        let mut inner = self.inner.lock();
-        let idle = inner.idle.clone();
-        let Some(wait) = inner.stand.waits.as_mut().filter(|wait| wait.number == number) else {
-            return Due::Nothing;
+        let midway = match inner.recorder.progress() {
+            Progress::NoOutcome => inner.stand.midway(),
+            Progress::Outcomes(count) => Some(MidStep::Logged(count)),
+            Progress::Unsettled => None,
         };
-        if wait.until.is_some_and(|until| until <= now) {
-            return if wait.own_end { Due::NoAnswer } else { Due::Over };
-        }
-        if wait.idle_at.is_some_and(|at| at <= now) {
-            wait.idle_at = None;
-            return match idle {
-                Some((_, Idle { text, ends: true })) => Due::IdleEnd(text),
-                Some((_, Idle { text, ends: false })) => Due::Idle(text),
-                None => Due::Nothing,
-            };
-        }
-        Due::Nothing
-    }
-
-    /// Restarts the timers of the open question, which is about to be repeated. A replay ends here.
-    pub(crate) fn restart_wait(&self, now: BootInstant) {
-        let Inner { stand, replay, idle, question, opening, .. } = &mut *self.inner.lock();
-        question.clone_from(opening);
-        stand.sends = replay.take().map_or(stand.sends, |replay| replay.sends);
-        if let Some(wait) = &mut stand.waits {
-            wait.restart(now, idle.as_ref().map(|(after, _)| *after));
-        }
+        midway.map(|midway| (inner.stand.visit, midway))
     }
 
     /// The last message it was given.
@@ -235,12 +182,18 @@ impl Core {
     /// Lends it a turn, with what it is to be given.
     pub(crate) fn lend(&self, scope: Arc<dyn LentTurn>, given: Vec<Given>) {
         let mut inner = self.inner.lock();
-        inner.heard.get_or_insert_with(|| Arc::new(scope.message().clone()));
+        if inner.heard.is_none() {
+            let mut message = scope.message().clone();
+            inner.recorder.share_lang(&mut message.lang);
+            inner.heard = Some(Arc::new(message));
+        }
+        inner.recorder.store_if(|| scope.has_durable_steps());
         if inner.origin != scope.origin() {
             let resumed = inner.origin.is_empty().then_some(inner.came_at).flatten();
             scope.origin().clone_into(&mut inner.origin);
             inner.came_at = resumed.or(Some(inner.stand.visit));
             inner.posts = 0;
+            inner.recorder.begin_turn();
         }
         inner.scope = Some(scope);
         if !given.is_empty() {
@@ -293,6 +246,8 @@ impl Core {
         let mut inner = self.inner.lock();
         if !inner.stand.step.is_empty() {
             inner.leave_replay();
+            let Inner { recorder, heard, .. } = &mut *inner;
+            recorder.enter_step(heard.as_ref().and_then(|heard| heard.lang.as_deref()));
         }
         let now = &mut *inner;
         // One that asked nothing would lead on at once.
@@ -344,7 +299,8 @@ impl Core {
         inner.stand.questions += 1;
         // The first question may continue the one in the checkpoint.
         inner.shown.take_if(|_| number > 0);
-        let tries = inner.replay.filter(|_| number == 0).map_or(0, |replay| replay.tries);
+        let continues = number == 0 && !inner.recorder.is_replaying();
+        let tries = inner.replay.filter(|_| continues).map_or(0, |replay| replay.tries);
         Question { number, tries }
     }
 
@@ -384,7 +340,8 @@ impl Core {
         let mut shown = scope.platform().map(|to| Shown::new(content, to)).unwrap_or_default();
         let needs_token = shown.can_have_token() && scope.binds_taps();
         let mut inner = self.inner.lock();
-        let is_answered = inner.replay.is_some() && !inner.answers.is_empty();
+        let is_answered = (inner.replay.is_some() && !inner.answers.is_empty())
+            || inner.recorder.stored_wait().is_some_and(|stored| stored.is_answered);
         shown.token = match &inner.shown {
             Some(sent) if is_answered && sent.is_known() => return Ok(sent.clone()),
             Some(sent) if !sent.is_known() || sent.prompt == shown.prompt => sent.token.clone(),
@@ -507,39 +464,6 @@ impl Core {
             }
         }
     }
-
-    /// Waits for the answer to this question; `None` where its own time ended first.
-    pub(crate) async fn answer(
-        &self,
-        question: Question,
-        within: Option<Duration>,
-    ) -> Result<Option<Arc<Message>>, ConvoError> {
-        // A wait that is dropped (it lost a `select!`) no longer waits.
-        struct Waiting<'a>(&'a Core);
-        impl Drop for Waiting<'_> {
-            fn drop(&mut self) {
-                self.0.inner.lock().stand.waits = None;
-            }
-        }
-        let now = self.scope()?.now();
-        let waiting = Waiting(self);
-        let answer = std::future::poll_fn(|cx| {
-            let mut inner = self.inner.lock();
-            if let Some(why) = &inner.interrupt {
-                return Poll::Ready(Err(why.clone()));
-            }
-            if let Some(given) = inner.answers.pop_front() {
-                return Poll::Ready(inner.take(question, given));
-            }
-            inner.wait(question, within, self.timeout, now);
-            inner.waker = Some(cx.waker().clone());
-            Poll::Pending
-        })
-        .await;
-        drop(waiting);
-        self.calls.answered(answer.as_ref().ok().cloned().flatten());
-        answer
-    }
 }
 
 impl Inner {
@@ -547,7 +471,7 @@ impl Inner {
     /// another now, or its way. From here on nothing was said before, and the answer to that
     /// question answers no other one.
     fn leave_replay(&mut self) {
-        if self.replay.take().is_some() {
+        if !self.recorder.is_replaying() && self.replay.take().is_some() {
             self.answers.pop_front();
         }
     }
@@ -575,28 +499,5 @@ impl Inner {
             self.stand.first = first;
         }
         taken
-    }
-
-    /// Waits, from this instant on where it did not wait before.
-    fn wait(
-        &mut self,
-        question: Question,
-        within: Option<Duration>,
-        timeout: Option<Duration>,
-        now: BootInstant,
-    ) {
-        if self.stand.waits.is_some() {
-            return;
-        }
-        self.waited += 1;
-        self.stand.waits = Some(Wait {
-            question: question.number,
-            tries: question.tries,
-            number: self.waited,
-            until: within.or(timeout).map(|after| now + after),
-            lasts: within.or(timeout),
-            own_end: within.is_some(),
-            idle_at: self.idle.as_ref().map(|(after, _)| now + *after),
-        });
     }
 }

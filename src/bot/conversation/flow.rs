@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::code::{AnyCode, BeginError, Migrate, Running, Scripted, StartPoint, Talk, Typed};
@@ -16,7 +17,7 @@ use super::flow_id::{FlowId, State};
 use super::script::{Dialogue, Script};
 use super::steps::{Next, Steps};
 use crate::bot::command::is_typed;
-use crate::bot::error::{Result, panic_text};
+use crate::bot::error::{Result, SignalError, panic_text};
 
 /// A multi-step conversation. Register it with
 /// [`BotBuilder::flow`](crate::bot::builder::BotBuilder::flow).
@@ -37,12 +38,15 @@ impl<S> fmt::Debug for Flow<S> {
     }
 }
 
+/// Checks the value of the signal with this name.
+pub(crate) type SignalCheck = fn(&str, &Value) -> Result<(), SignalError>;
+
 /// What is said about a flow besides its code.
 #[derive(Clone, Debug)]
 pub(crate) struct FlowOptions {
     pub(crate) name: &'static str,
     pub(crate) persistent: bool,
-    /// One function without steps: it can be left a note about, not continued.
+    /// One function without steps: it continues elsewhere only from a log.
     pub(crate) stackful: bool,
     /// The words that cancel, and what is said then.
     pub(crate) cancel: Vec<(String, String)>,
@@ -53,6 +57,10 @@ pub(crate) struct FlowOptions {
     /// What is said when that time is over.
     pub(crate) timeout_text: Option<String>,
     pub(crate) version: u32,
+    /// The reply to a message that arrives during a sleep or a wait for a signal.
+    pub(crate) busy_text: Option<String>,
+    /// The declared signals.
+    pub(crate) signals: Vec<(&'static str, SignalCheck)>,
     /// How long each step may run. `None` selects the bot's limit.
     pub(crate) step_timeout: Option<Duration>,
 }
@@ -68,6 +76,8 @@ impl FlowOptions {
             timeout: None,
             timeout_text: None,
             version: 1,
+            busy_text: None,
+            signals: Vec::new(),
             step_timeout: None,
         }
     }
@@ -109,9 +119,9 @@ impl<S: State> Flow<S> {
     /// [`BotBuilder::conversation`](crate::bot::builder::BotBuilder::conversation), but lets you
     /// set options.
     ///
-    /// A suspended function cannot be stored, so the conversation exists only in one replica's
-    /// memory. If another replica takes over the chat,
-    /// [`Handover::fallback`](crate::bot::Handover::fallback) applies.
+    /// By default, the conversation exists only in one replica's memory. If another replica takes
+    /// over the chat, [`Handover::fallback`](crate::bot::Handover::fallback) applies. Call
+    /// [`Flow::persistent`] to store its answers, so that any replica can replay it.
     #[doc(alias = "of_one_piece")]
     pub fn from_fn<F>(id: FlowId<S>, dialogue: F) -> Self
     where
@@ -132,15 +142,20 @@ impl<S: State> Flow<S> {
     /// Stores the flow's checkpoint until the flow ends, so that any replica can resume it, even
     /// after a restart.
     ///
-    /// Has no effect on a flow created with [`Flow::from_fn`].
+    /// With durability, the checkpoint holds every answer of the current step, its timers and its
+    /// signals. A replica resumes by running the step again with the stored answers.
+    ///
+    /// A flow created with [`Flow::from_fn`] is a single step, so it is replayed from its start.
+    /// Without durability, this method has no effect on such a flow.
     #[doc(alias = "durable")]
     #[must_use]
     pub fn persistent(mut self) -> Self {
-        self.plan.persistent = !self.plan.stackful;
+        self.plan.persistent = true;
         self
     }
 
-    /// Ends the conversation and sends `reply` if the user answers any question with `word`.
+    /// Ends the conversation and sends `reply` if the user sends `word` at any question, or
+    /// during a long sleep or a wait for a signal.
     ///
     /// Case, accents and surrounding punctuation are ignored. Call this again to add more words or
     /// languages.
@@ -194,6 +209,31 @@ impl<S: State> Flow<S> {
     #[must_use]
     pub fn step_timeout(mut self, timeout: Duration) -> Self {
         self.plan.step_timeout = Some(timeout);
+        self
+    }
+
+    /// Sets the reply to a message that arrives during a long [sleep](Convo::sleep) or a
+    /// [wait for a signal](Convo::wait_for). By default, nothing is sent.
+    ///
+    /// Cancel words and routes still work during such a wait. This reply takes the place of
+    /// [`Route::Any`](crate::bot::Route::Any), and is also sent if a handler tries to enter a flow.
+    #[must_use]
+    pub fn busy_message(mut self, text: impl Into<String>) -> Self {
+        self.plan.busy_text = Some(text.into());
+        self
+    }
+
+    /// Declares that the signal `name` carries a `T`, so that the sender of any other value gets
+    /// [`SignalError::WrongType`].
+    ///
+    /// Without a declaration, the value is checked only when a step [waits](Convo::wait_for) for it.
+    #[must_use]
+    pub fn signal<T: DeserializeOwned>(mut self, name: &'static str) -> Self {
+        let check: SignalCheck = |name, value| {
+            let parsed = T::deserialize(value).map(drop);
+            parsed.map_err(|error| SignalError::wrong_type::<T>(name, &error))
+        };
+        self.plan.signals.push((name, check));
         self
     }
 

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use crate::bot::calendar::Calendar;
-use crate::bot::error::{ReplyError, Result};
+use crate::bot::error::{ReplyError, Result, SignalError};
 use crate::clock::BootInstant;
 use crate::content::{Content, File, Platform};
 use crate::coordinator::LostReason;
@@ -37,6 +37,15 @@ pub(crate) trait LentTurn: Send + Sync + Any {
 
     /// The time.
     fn now(&self) -> BootInstant;
+
+    /// Returns the cluster time.
+    fn now_ms(&self) -> u64;
+
+    /// Returns `true` if the bot is durable and all replicas understand the log of a checkpoint.
+    fn has_durable_steps(&self) -> bool;
+
+    /// Notes that a pending signal was received, or was discarded because of `error`.
+    fn signal_taken(&self, id: &str, error: Option<SignalError>);
 
     /// The bot's calendar.
     fn calendar(&self) -> Calendar;

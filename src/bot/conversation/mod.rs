@@ -5,7 +5,8 @@
 //! Idea: the unit is the *step*, an async function over a typed state. Where the same replica gets
 //! the next message, the suspended step goes on in memory, in place. Where another does, the step is
 //! run again from the state at its entry: up to its first question silently when it waited there,
-//! since that was asked, and the message is the answer.
+//! since that was asked, and the message is the answer. A persistent flow also stores a `log` of the step's
+//! waits, so its replay continues to any later question, sleep or signal wait.
 
 pub(crate) mod ask;
 pub(crate) mod checkpoint;
@@ -18,11 +19,15 @@ pub(crate) mod flow_id;
 mod idle;
 mod input;
 pub(crate) mod lent_turn;
+pub(crate) mod log;
 pub(crate) mod position;
+pub(crate) mod recorder;
 pub(crate) mod script;
 pub(crate) mod shown;
 pub(crate) mod steps;
+pub(crate) mod timeouts;
 pub(crate) mod trail;
+pub(crate) mod waiting;
 
 pub use ask::{Ask, Verify, Within};
 pub use convo::Convo;
@@ -31,3 +36,4 @@ pub use flow::Flow;
 pub use flow_id::{FlowId, State};
 pub use script::{Dialogue, Script};
 pub use steps::{Next, Steps};
+pub use waiting::{WaitFor, WaitWithin};

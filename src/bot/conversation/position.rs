@@ -1,10 +1,10 @@
 //! Where a conversation stands: in which step, how far in it, and whether it waits.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde_json::Value;
 
+use super::log::OpenWait;
 use crate::clock::BootInstant;
 use crate::types::Message;
 
@@ -82,6 +82,8 @@ pub(crate) enum MidStep {
     Entered,
     /// Its first question was answered.
     Answered,
+    /// It is running after this number of outcomes, which the checkpoint's log holds.
+    Logged(usize),
 }
 
 /// The first question of a step.
@@ -95,7 +97,7 @@ pub(crate) enum FirstAnswer {
     TimedOut,
 }
 
-/// One wait for an answer.
+/// One wait for an answer, a timer or a signal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Wait {
     /// The question, from 0 in its step.
@@ -104,25 +106,9 @@ pub(crate) struct Wait {
     pub(crate) tries: u32,
     /// Tells this wait from those before it.
     pub(crate) number: u64,
-    /// When it ends without an answer.
-    pub(super) until: Option<BootInstant>,
-    /// How long it lasts in all.
-    pub(super) lasts: Option<Duration>,
-    /// Whether the question itself asked for that end, and goes on with `None`.
-    pub(super) own_end: bool,
-    /// When its watchdog speaks.
-    pub(super) idle_at: Option<BootInstant>,
-}
-
-impl Wait {
-    /// Starts its timers again.
-    pub(super) fn restart(&mut self, now: BootInstant, idle_after: Option<Duration>) {
-        self.until = self.lasts.map(|lasts| now + lasts);
-        self.idle_at = idle_after.map(|after| now + after);
-    }
-
-    /// When something is due; to be asked again then.
-    pub(super) fn due_at(&self) -> Option<BootInstant> {
-        self.until.into_iter().chain(self.idle_at).min()
-    }
+    /// When it began, by this replica's clock.
+    pub(super) since: BootInstant,
+    /// Whether it is the wait of the checkpoint that was replayed.
+    pub(super) is_restored: bool,
+    pub(super) open: OpenWait,
 }

@@ -50,13 +50,18 @@ impl Shown {
         let opaque = question.native.as_ref().is_some_and(|native| is_native(&native.platform))
             || (question.template.is_some() && platform.support(Kind::Template).is_some());
         Self {
-            prompt: short_digest(&format!("{}\n{choices:?}", question.text)),
+            prompt: Self::prompt_of(question),
             token: None,
             numbered: !choices.is_empty() && !opaque && is_numbered(question, platform),
             ids_shown: !choices.is_empty() && platform.shows_ids(),
             choices: choices.into_iter().map(|(id, title)| (id.into(), title.into())).collect(),
             opaque,
         }
+    }
+
+    /// Returns the digest of a question's text and choices.
+    pub(crate) fn prompt_of(question: &Content) -> String {
+        short_digest(&format!("{}\n{:?}", question.text, question.choices()))
     }
 
     /// Returns `false` for a question that an earlier release sent.

@@ -36,6 +36,26 @@ pub(crate) fn handoff(chat: ChatKey, lang: Option<String>) -> Message {
     message
 }
 
+/// A signal for a conversation. It is journaled only if the store supports `Feature::DurableSteps`.
+pub(crate) const KIND_SIGNAL: &str = "botmesh.signal";
+
+/// The `extra` field of a signal's message.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SentSignal {
+    /// The flow and the conversation that were stored when the signal was sent. No other one receives it.
+    pub(crate) flow: String,
+    pub(crate) conversation: String,
+    pub(crate) name: String,
+    pub(crate) value: Value,
+}
+
+/// Returns the message that carries a signal.
+pub(crate) fn signal(id: String, chat: ChatKey, signal: &SentSignal) -> Message {
+    let mut message = Message::text(id, chat, "");
+    (message.kind, message.extra) = (KIND_SIGNAL.to_owned(), serde_json::json!(signal));
+    message
+}
+
 /// Which flow, and its state as that version stores it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Enter {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{EnterError, ReplyError, SharedError};
+use super::{EnterError, ReplyError, SharedError, SignalError};
 use crate::coordinator::CoordinationError;
 use crate::provider::SendError;
 use crate::store::{CommitError, StoreError};
@@ -145,6 +145,33 @@ pub enum RuntimeError {
         flow: String,
         /// The reason that the conversation cannot be resumed.
         why: String,
+    },
+    /// A signal was accepted, but its conversation never received it.
+    #[error("discarded a signal for {chat}: {source}")]
+    Signal {
+        /// The chat key.
+        chat: String,
+        /// The reason, which names the signal.
+        source: SignalError,
+    },
+    /// One visit of a step has too many answers, timeouts, sleeps and signals to store. The
+    /// conversation continues in memory.
+    #[error(
+        "step {step} of flow {flow} in {chat} exceeds the limit of {max} stored answers, sleeps and \
+         signals or {bytes_max} bytes, so a failover would restart it; split the step, or loop \
+         with Convo::goto"
+    )]
+    StepTooLong {
+        /// The chat key.
+        chat: String,
+        /// The flow's name.
+        flow: String,
+        /// The step's name.
+        step: String,
+        /// The most outcomes that are stored.
+        max: usize,
+        /// The limit on their total size in bytes.
+        bytes_max: usize,
     },
     /// A step or handler blocked its thread past the step timeout. Its turn was revoked, so its
     /// later sends and writes are rejected.

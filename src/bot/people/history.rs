@@ -64,6 +64,10 @@ impl Note {
         Self { tag, change, ..Self::new(Speaker::Bot, &content.to_text(), at_ms) }
     }
 
+    pub(crate) fn is_from_user(&self) -> bool {
+        self.message.from == Speaker::User
+    }
+
     /// Adds this note to those of a turn. Consecutive drafts take the memory of one.
     pub(crate) fn append_to(self, notes: &mut Vec<Self>) {
         let last = notes.last_mut().filter(|last| last.change != Some(Change::Delete));
@@ -90,6 +94,27 @@ impl Note {
                 history.push(self);
             }
         }
+    }
+}
+
+/// A note of a turn that has not ended, as it is stored until then.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PendingNote(Note, Option<Change>);
+
+impl PendingNote {
+    /// Returns the newest notes that fit into a row.
+    pub(crate) fn newest(notes: &[Note]) -> Vec<Self> {
+        let mut bytes = 0;
+        let fitting = notes.iter().rev().take_while(|note| {
+            bytes += note.message.text.len() + ROOM;
+            bytes <= BYTES_MAX
+        });
+        let first = notes.len() - fitting.count();
+        notes[first..].iter().map(|note| Self(note.clone(), note.change)).collect()
+    }
+
+    pub(crate) fn into_note(self) -> Note {
+        Note { change: self.1, ..self.0 }
     }
 }
 

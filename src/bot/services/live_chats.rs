@@ -45,6 +45,8 @@ pub(crate) struct LiveRow {
     pub(crate) revision: Revision,
     /// It is a note, which need not be written again.
     pub(crate) stub: bool,
+    /// Whether it has a log if it needs one. The conversation's timers are then replicated.
+    pub(crate) is_logged: bool,
 }
 
 impl Live {
@@ -53,11 +55,21 @@ impl Live {
         Matching { revision, may_end: !self.flow.plan.persistent }
     }
 
-    /// Whether its checkpoint holds all of it, for good: no timer, and no answer that is in memory only.
+    /// Returns `true` if its checkpoint holds all of it: no timer and no answer exists only in memory.
     pub(crate) fn can_be_unloaded(&self) -> bool {
+        let Some(row) = self.row.filter(|row| self.flow.plan.persistent && !row.stub) else {
+            return false;
+        };
+        if row.is_logged {
+            return self.core.is_fully_logged();
+        }
         let is_at_first = self.core.stand().waits.is_some_and(|wait| wait.question == 0);
-        let is_stored = self.flow.plan.persistent && self.row.is_some();
-        is_stored && is_at_first && self.core.due_at().is_none()
+        is_at_first && self.core.due_at().is_none()
+    }
+
+    /// Returns the cluster time of its replicated deadline.
+    pub(crate) fn deadline_ms(&self) -> Option<u64> {
+        self.row.filter(|row| row.is_logged).and_then(|_| self.core.deadline_ms())
     }
 
     /// Whether it is still the chat's conversation, by what is stored and by who had the chat last.

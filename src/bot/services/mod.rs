@@ -35,6 +35,7 @@ use tokio::sync::Semaphore;
 
 use crate::bot::activity::Activity;
 use crate::bot::calendar::Calendar;
+use crate::bot::conversation::flow::SignalCheck;
 use crate::bot::events::Emitter;
 use crate::bot::options::OnUnknown;
 use crate::bot::people::Switches;
@@ -42,7 +43,7 @@ use crate::bot::people::chat_rows::ChatData;
 use crate::clock::Clock;
 use crate::content::{File, Platform};
 use crate::coordinator::{Coordinator, Lead, Pulse, Sticky, Ticket};
-use crate::provider::{FileError, Provider, SendError};
+use crate::provider::{FileError, Provider, Secret, SendError};
 use crate::store::Store;
 use crate::store::{CommitError, RekeyError, Taken};
 use crate::task::Tasks;
@@ -75,6 +76,14 @@ pub(crate) enum Phase {
 /// The lead of a provider that allows one session.
 pub(crate) fn lead_of(provider: &str) -> String {
     format!("provider:{provider}")
+}
+
+/// The author's settings for signals.
+pub(crate) struct SignalOptions {
+    /// The signals that each flow declares.
+    pub(crate) declared: BTreeMap<&'static str, Vec<(&'static str, SignalCheck)>>,
+    /// The token of the HTTP endpoint. Without one, the endpoint is off.
+    pub(crate) token: Option<Secret>,
 }
 
 /// See the module.
@@ -133,6 +142,7 @@ pub(crate) struct Services {
     pub(crate) people: Switches,
     /// The flows that can be entered, with their versions.
     pub(crate) flows: BTreeMap<&'static str, u32>,
+    pub(crate) signals: SignalOptions,
     /// Without durability: has a message handled once its ticket's turn comes.
     pub(crate) begin_turn: OnceLock<Box<dyn Fn(Ticket, Message) + Send + Sync>>,
 }
@@ -141,6 +151,11 @@ impl Services {
     /// The provider of a channel, and what its platform takes.
     pub(crate) fn provider(&self, channel: &str) -> Option<(&Arc<dyn Provider>, &Platform)> {
         Some((self.providers.get(channel)?, self.platforms.get(channel)?))
+    }
+
+    /// Returns `true` if the bot may store logs, deadlines and signals.
+    pub(crate) fn has_durable_steps(&self) -> bool {
+        self.durable && self.store.supports(crate::store::Feature::DurableSteps)
     }
 
     /// Loads a file that somebody sent in a chat.

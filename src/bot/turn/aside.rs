@@ -3,6 +3,7 @@
 use serde::Deserialize;
 
 use super::give_on::Given;
+use super::replay::Restored;
 use super::run_step::drive;
 use super::state::{End, Fresh, OpenConversation, TurnRun};
 use crate::bot::context::Ctx;
@@ -43,6 +44,16 @@ impl TurnRun {
 
     /// Repeats the open question. Its earlier buttons stay valid.
     pub(super) async fn repeat_question(&self, found: OpenConversation, ctx: &mut Ctx) -> End {
+        let found = match found {
+            found if found.is_busy() => return End::Stopped(found.into_live()),
+            OpenConversation::Stored(stored) if stored.is_replayable() => {
+                match Box::pin(self.restore_stored(&stored, ctx)).await {
+                    Restored::AtWait(live) => OpenConversation::Memory(live),
+                    Restored::Moved(end) => return end,
+                }
+            }
+            found => found,
+        };
         match found {
             OpenConversation::Memory(live) => {
                 if let Some(question) = live.core.question() {

@@ -54,6 +54,9 @@ struct Effects {
 impl TurnRun {
     /// Ends the turn.
     pub(crate) async fn finish(&self, end: End, held: &mut Held) {
+        if matches!(end, End::Waits(_) | End::Over | End::Unanswered | End::Stopped(_)) {
+            self.scope.finish_edits().await;
+        }
         // A call that failed for a lost turn may have been swallowed by the step: ask the turn.
         let end = match (end, self.scope.check()) {
             (End::Lost(reason), _) | (_, Err(reason)) => End::Lost(reason),
@@ -153,9 +156,15 @@ impl TurnRun {
             Sender::ready(&self.runtime.services, room(self.scope.chat()));
         }
         self.scope.deliver(&said).await;
+        match &after {
+            After::Waits(live) => self.report_losses(Some(live)),
+            After::Over => self.report_losses(None),
+            After::Same(_) => {}
+        }
         match after {
             After::Waits(mut live) => {
-                let new = |stub| written.map(|revision| LiveRow { revision, stub });
+                let is_logged = live.core.is_logged();
+                let new = |stub| written.map(|revision| LiveRow { revision, stub, is_logged });
                 live.row = wrote.map_or_else(|| self.kept_row(&live), new);
                 live.stored = None;
                 self.put(held, live);
@@ -216,6 +225,11 @@ impl TurnRun {
                     ops.push(Op::Delete { row, expect: self.scope.expect() });
                 }
             }
+        }
+        match after {
+            After::Waits(live) => ops.extend(self.scope.deadline_write(live.core.deadline_ms())),
+            After::Over => ops.extend(self.scope.deadline_write(None)),
+            After::Same(_) => {}
         }
         let listed = self.scope.take_said();
         // With durability the outbox sends it.

@@ -11,9 +11,12 @@ use super::state::{End, Fresh, OpenConversation, TurnRun};
 use crate::bot::command::is_typed;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::code::{BeginError, Ended, StartPoint};
-use crate::bot::conversation::core::{Core, Due, Given, Replay};
+use crate::bot::conversation::core::{Core, Given, Replay};
 use crate::bot::conversation::flow::AnyFlow;
 use crate::bot::conversation::flow_id::Entering;
+use crate::bot::conversation::log::Log;
+use crate::bot::conversation::recorder::Recorder;
+use crate::bot::conversation::timeouts::Due;
 use crate::bot::error::{BoxError, ConvoError, RuntimeError};
 use crate::bot::services::live_chats::{Held, Live};
 use crate::content::Content;
@@ -36,7 +39,10 @@ impl TurnRun {
     ) -> Result<Box<Live>, BeginError> {
         let timeout = flow.plan.timeout.or(self.runtime.conversation_timeout);
         let trail = fresh.trail.remembering(!flow.plan.back.is_empty());
-        let core = Core::new(fresh.id, fresh.visit, replay, timeout, trail);
+        let records = flow.plan.persistent && self.runtime.durable;
+        let recorder = Recorder::new(records, fresh.log, fresh.goal);
+        let core = Core::new(fresh.id, fresh.visit, replay, timeout, trail, recorder);
+        core.log_if(|| self.runtime.has_durable_steps());
         let running = flow.begin(core.clone(), from)?;
         self.begin_calls(&core);
         let flow = flow.clone();
@@ -62,7 +68,8 @@ impl TurnRun {
     /// The conversation at the step before, as that was entered.
     fn gone_back(&self, live: &Live) -> Option<Box<Live>> {
         let (to, trail) = live.core.back()?;
-        let fresh = Fresh { id: live.core.id.clone(), visit: live.core.step().1, trail };
+        let log = Log { signals: live.core.with_signals(|all| all.clone()), ..Log::default() };
+        let fresh = Fresh { trail, log, ..Fresh::new(&live.core.id, live.core.step().1) };
         let from = StartPoint::Checkpoint { step: to.step, state: to.state, same: true };
         let mut before = self.live(&live.flow, fresh, None, from, live.initial.clone()).ok()?;
         before.row = live.row;
@@ -84,7 +91,7 @@ impl TurnRun {
     }
 
     /// Lets a conversation's own code see why it ends; it can say nothing any more.
-    async fn let_go(&self, mut live: Box<Live>, why: ConvoError) {
+    pub(super) async fn let_go(&self, mut live: Box<Live>, why: ConvoError) {
         live.core.interrupt(why);
         let early = self.scope.clone();
         let run = drive(&self.runtime, &self.scope, live.running.as_mut(), || false, early);
@@ -111,6 +118,10 @@ impl TurnRun {
                 Driven::Done(Ended::Switch) => match self.switched(&run.live) {
                     Ok(next) => (run, given) = (self.start(next, hooked), left),
                     Err(error) => return step_failed(again, error),
+                },
+                Driven::Waits if run.live.core.has_diverged() => match self.rewound(&run.live) {
+                    Ok(next) => (run, given) = (self.start(next, hooked), Vec::new()),
+                    Err(error) => return End::Failed(error),
                 },
                 Driven::Done(Ended::End) if left.iter().any(|g| matches!(g, Given::Message(_))) => {
                     return End::Unanswered;
@@ -190,7 +201,7 @@ impl TurnRun {
             .map_err(|source| RuntimeError::Enter { chat: self.chat(), source })
     }
 
-    fn step_error(&self, flow: &str, step: &str, source: BoxError) -> RuntimeError {
+    pub(super) fn step_error(&self, flow: &str, step: &str, source: BoxError) -> RuntimeError {
         let (flow, step) = (flow.to_owned(), step.to_owned());
         let (chat, attempt, source) = (self.chat(), self.attempt, source.into());
         RuntimeError::Step { chat, flow, step, attempt, source }
@@ -246,12 +257,20 @@ impl TurnRun {
             }
         };
         let Some(live) = Box::pin(self.unless_paused(live, held)).await else { return };
+        let due = live.core.due(wait, self.runtime.clock.now());
+        if due == Due::Nothing {
+            self.put(held, live);
+            return self.scope.turn().keep(self.scope.said_so_far());
+        }
+        let end = self.act_on(due, live).await;
+        self.finish(end, held).await;
+    }
+
+    /// Takes the action of a timer in a conversation that is in memory.
+    pub(super) async fn act_on(&self, due: Due, live: Box<Live>) -> End {
         self.hold_for(&live.flow, &live.core);
-        let end = match live.core.due(wait, self.runtime.clock.now()) {
-            Due::Nothing => {
-                self.put(held, live);
-                return self.scope.turn().keep(self.scope.said_so_far());
-            }
+        match due {
+            Due::Nothing => End::Waits(live),
             Due::Idle(text) => {
                 self.say_for(live.flow.plan.name, live.core.clone(), text).await;
                 End::Waits(live)
@@ -261,12 +280,11 @@ impl TurnRun {
                 let text = live.flow.plan.timeout_text.clone();
                 self.timed_out(live, text).await
             }
-            Due::NoAnswer => {
+            Due::Resume => {
                 let again = live.row.is_some_and(|row| !row.stub);
                 self.converse(live, vec![Given::Nothing], again, false).await
             }
-        };
-        self.finish(end, held).await;
+        }
     }
 
     /// Says something that the conversation arranged to have said. Where that cannot be, it is

@@ -27,7 +27,7 @@ use crate::store::{CommitError, Op};
 impl Runtime {
     /// How this conversation is kept.
     pub(crate) fn keeping(&self, flow: &AnyFlow, core: &Core) -> Keeping {
-        if flow.plan.persistent {
+        if flow.plan.persistent && (!flow.plan.stackful || core.is_logged()) {
             return Keeping::Persistent;
         }
         if !self.coordinated {
@@ -100,6 +100,7 @@ impl Progress {
             hooked: self.hooked,
             answer_bytes_max: self.runtime.handover.max_answer_bytes,
             initial: self.initial.as_ref(),
+            cause: self.scope.wait_message_id().filter(|_| midway),
         };
         let value = change(Checkpoint::of(&self.flow, &self.core, &writing)?).encode()?;
         let expires = keeping == Keeping::Ephemeral && !self.scope.pauses();

@@ -9,6 +9,7 @@
 use serde::Deserialize;
 
 use super::give_on::Given as Passed;
+use super::replay::Restored;
 use super::state::{End, OpenConversation, TurnRun};
 use crate::bot::context::Ctx;
 use crate::bot::conversation::checkpoint::Checkpoint;
@@ -175,9 +176,18 @@ impl TurnRun {
             }
             // The step was interrupted while it handled this failure.
             OpenConversation::Stored(stored) if self.is_its(&stored) => (stored.flow, None),
+            OpenConversation::Stored(stored)
+                if is_asking(&stored, reply) && stored.is_replayable() =>
+            {
+                let ctx = Ctx::new(self.scope.clone(), self.runtime.services.clone());
+                match self.restore_stored(&stored, &ctx).await {
+                    Restored::AtWait(live) => (stored.flow, Some(live)),
+                    Restored::Moved(end) => return end,
+                }
+            }
             OpenConversation::Stored(stored) if is_asking(&stored, reply) => {
                 let ctx = Ctx::new(self.scope.clone(), self.runtime.services.clone());
-                // Only the first question of a step can be reached by running the step again.
+                // Without a log, only the first question can be reached by running the step again.
                 let is_first = stored.waits.is_some_and(|waits| waits.question == 0);
                 let revived = is_first.then(|| self.revive(&stored, &ctx).ok()).flatten();
                 (stored.flow, revived.map(|(live, _)| live))
@@ -214,10 +224,8 @@ impl TurnRun {
 
 /// Returns `true` if the stored conversation is waiting for the answer to this reply.
 fn is_asking(stored: &Checkpoint, reply: &str) -> bool {
-    let asked = stored.asked.or(stored.sends.checked_sub(1));
-    let is_open = stored.stub.is_none() && stored.waits.is_some();
-    is_open
-        && asked.is_some_and(|send| {
+    stored.stub.is_none()
+        && stored.question_send().is_some_and(|send| {
             is_part_of_send(reply, &stored.conversation, (&stored.step, stored.visit), send)
         })
 }
@@ -228,6 +236,7 @@ fn waits_elsewhere(stored: Option<&Checkpoint>, reply: &str) -> bool {
     match stored.stub {
         // A stub does not record which question is open.
         Some(_) => reply.contains(&format!("/{}/", stored.conversation)),
+        None if stored.is_replayable() => false,
         None => is_asking(stored, reply) && stored.waits.is_some_and(|waits| waits.question > 0),
     }
 }

@@ -5,9 +5,11 @@
 //! and the user's next message.
 
 use super::give_on::Given;
+use super::replay::Restored;
 use super::state::{End, OpenConversation, TurnRun};
 use crate::bot::context::Ctx;
 use crate::bot::conversation::checkpoint::{self, Checkpoint};
+use crate::bot::delivery::record;
 use crate::bot::error::RuntimeError;
 use crate::bot::services::live_chats::{Held, Live};
 use crate::content::Content;
@@ -37,7 +39,7 @@ impl TurnRun {
     }
 
     /// Returns whether a human has the chat, and whether the chat is paused.
-    async fn handoff_state(&self) -> Result<(bool, bool), CommitError> {
+    pub(super) async fn handoff_state(&self) -> Result<(bool, bool), CommitError> {
         Ok((self.scope.is_handed_off().await?, self.scope.is_paused().await?))
     }
 
@@ -55,7 +57,7 @@ impl TurnRun {
     fn is_better_elsewhere(&self, found: &OpenConversation) -> bool {
         let OpenConversation::Stored(stored) = found else { return false };
         stored.stub.is_some()
-            || stored.waits.is_some_and(|waits| waits.question > 0)
+            || (stored.waits.is_some_and(|waits| waits.question > 0) && !stored.is_replayable())
             || !self.runtime.flows.contains_key(stored.flow.as_str())
     }
 
@@ -86,10 +88,16 @@ impl TurnRun {
         }
     }
 
-    async fn resume_conversation(&self, found: OpenConversation) -> End {
+    pub(super) async fn resume_conversation(&self, found: OpenConversation) -> End {
         let mut ctx = Ctx::new(self.scope.clone(), self.runtime.services.clone());
         // A question that is sent ends the pause. If this replica cannot send it, the pause remains.
         let can_send = self.runtime.provider(&self.scope.chat().channel).is_some();
+        // A sleep or a wait for a signal has no question to repeat.
+        if found.is_busy()
+            && let Err(source) = self.scope.end_pause().await
+        {
+            return self.handoff_failed(source);
+        }
         let settled = match found {
             OpenConversation::Memory(live) => return self.resume_question(live).await,
             OpenConversation::Stored(stored) if can_send && self.revive(&stored, &ctx).is_ok() => {
@@ -101,6 +109,36 @@ impl TurnRun {
             }
         };
         settled.map_or_else(|source| self.handoff_failed(source), |()| End::Stopped(None))
+    }
+
+    /// Ends the pause of a handoff before a user's message is handled, and returns whether there was one.
+    pub(super) async fn end_pause_for(
+        &self,
+        found: &mut OpenConversation,
+    ) -> Result<bool, CommitError> {
+        if found.is_busy() {
+            // The message does not reach the conversation, so another turn has to resume it.
+            if self.scope.is_paused().await?
+                && let Ok(admit) = record::admit(&record::handoff(self.scope.chat().clone(), None))
+            {
+                self.scope.write_at_end(Op::Post(admit));
+            }
+            return Ok(false);
+        }
+        if !self.scope.end_pause().await? {
+            return Ok(false);
+        }
+        let now_ms = self.runtime.store.now_ms();
+        match found {
+            OpenConversation::Memory(live) => {
+                live.core.restart_wait(self.runtime.clock.now(), now_ms);
+            }
+            OpenConversation::Stored(stored) => {
+                stored.open_wait().into_iter().for_each(|wait| wait.restart(now_ms));
+            }
+            OpenConversation::Nothing | OpenConversation::Garbage(_) => {}
+        }
+        Ok(true)
     }
 
     /// Handles the user's first message after a handoff, if the open question has not been repeated yet. The message
@@ -129,7 +167,11 @@ impl TurnRun {
 
     async fn resume_question(&self, live: Box<Live>) -> End {
         self.hold_for(&live.flow, &live.core);
-        live.core.restart_wait(self.runtime.clock.now());
+        live.core.restart_wait(self.runtime.clock.now(), self.runtime.store.now_ms());
+        if live.core.is_busy() {
+            // Its signal may have arrived during the handoff.
+            return self.converse(live, Vec::new(), true, false).await;
+        }
         if let Some(question) = live.core.question() {
             let question = Content { is_question: true, ..question };
             self.say_for(live.flow.plan.name, live.core.clone(), question).await;
@@ -140,6 +182,12 @@ impl TurnRun {
     /// Replays the step silently up to its first question. Running it again would repeat its effects, and one of them
     /// may be the handoff.
     async fn resume_stored_question(&self, mut stored: Checkpoint, ctx: &mut Ctx) -> End {
+        if stored.is_replayable() {
+            return match self.restore_stored(&stored, ctx).await {
+                Restored::AtWait(live) => self.resume_question(live).await,
+                Restored::Moved(end) => end,
+            };
+        }
         let Some(waits) = &mut stored.waits else { return self.ask_again(stored, ctx).await };
         let was_later_question = waits.question > 0;
         if was_later_question {

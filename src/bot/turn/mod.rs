@@ -28,6 +28,9 @@
 //! | `fragments` | counts an album or a split text once |
 //! | `recent` | stores what `taps` and `fragments` need to know about earlier messages |
 //! | `handoff` | pauses a conversation for a human handoff, and resumes it |
+//! | `replay` | replays a step's log up to its wait, and rewinds a step that has diverged |
+//! | `wake` | handles a deadline or a signal |
+//! | `meanwhile` | handles a user's message during a sleep or a wait for a signal |
 //! | `converse` | feeds, cancels and switches conversations |
 //! | `failures` | reports a failed reply, and interrupts the question that it contained |
 //! | `run_step` | runs the author's code until it ends, waits or runs out of time |
@@ -56,8 +59,10 @@ mod fragments;
 pub(crate) mod give_on;
 pub(crate) mod handoff;
 pub(crate) mod interrupted;
+mod meanwhile;
 pub(crate) mod people;
 mod recent;
+mod replay;
 pub(crate) mod resume;
 pub(crate) mod run_step;
 pub(crate) mod runtime;
@@ -67,6 +72,7 @@ pub(crate) mod step_timer;
 mod taps;
 pub(crate) mod timers;
 pub(crate) mod turn_loop;
+mod wake;
 
 use futures_util::future::join;
 
@@ -82,7 +88,7 @@ use super::error::{EnterError, RuntimeError};
 use super::hooks::Pass;
 use super::services::live_chats::{Held, Live};
 use crate::content::taps::ShownBy;
-use crate::store::Consistency;
+use crate::store::{Consistency, KIND_DEADLINE};
 use crate::types::Message;
 use run_step::{Driven, drive};
 use scope::{Cause, Stored};
@@ -105,6 +111,12 @@ impl TurnRun {
         }
         if self.scope.message().kind == record::KIND_HANDOFF {
             return Box::pin(self.handoff_changed(held)).await;
+        }
+        if self.scope.message().kind == KIND_DEADLINE {
+            return Box::pin(self.deadline(held)).await;
+        }
+        if self.scope.message().kind == record::KIND_SIGNAL {
+            return Box::pin(self.signal(held)).await;
         }
         if self.scope.message().kind == KIND_FAILURE {
             return Box::pin(self.reply_failed(held)).await;
@@ -142,7 +154,7 @@ impl TurnRun {
     }
 
     /// Gives the message to whoever it is for.
-    async fn hear(&self, found: OpenConversation, ctx: &mut Ctx, held: &mut Held) -> End {
+    async fn hear(&self, mut found: OpenConversation, ctx: &mut Ctx, held: &mut Held) -> End {
         match self.with_person().await {
             Ok(None) => {}
             Ok(Some(routed)) => return Box::pin(self.to_person(found, routed, ctx, held)).await,
@@ -165,13 +177,10 @@ impl TurnRun {
         }
         let mut was_paused = false;
         if self.runtime.people.person {
-            match Box::pin(self.scope.end_pause()).await {
+            match Box::pin(self.end_pause_for(&mut found)).await {
                 Ok(paused) => was_paused = paused,
                 Err(source) => return self.retry_with(found, held, source),
             }
-        }
-        if was_paused && let OpenConversation::Memory(live) = &found {
-            live.core.restart_wait(self.runtime.clock.now());
         }
         let talks = matches!(found, OpenConversation::Memory(_) | OpenConversation::Stored(_));
         match find_route(ctx, |message| {
@@ -208,13 +217,27 @@ impl TurnRun {
         let row = row.map_err(|source| RuntimeError::Store { chat: self.chat(), source })?;
         let stored = row.as_ref().map(|row| row.revision);
         self.scope.set_stored(Stored::Known(stored));
+        if self.attempt > 1 || !mine {
+            let loaded = self.scope.load_sent().await;
+            loaded.map_err(|source| RuntimeError::Store { chat: self.chat(), source })?;
+        }
         let fenced = self.runtime.fenced_store;
         if let Some(live) = held.take().filter(|live| live.is_current(stored, mine, fenced)) {
+            if live.core.is_logged() {
+                let has_deadline = live.deadline_ms().is_some();
+                live.core.with_signals(|pending| self.scope.found_waits(has_deadline, pending));
+            }
             return Ok(OpenConversation::Memory(live));
         }
         Ok(match row.map(|row| Checkpoint::decode(&row.value)) {
             None => OpenConversation::Nothing,
-            Some(Ok(checkpoint)) => OpenConversation::Stored(Box::new(checkpoint)),
+            Some(Ok(checkpoint)) => {
+                // A checkpoint in the middle of a step does not show the deadline of the wait before it.
+                let has_deadline = checkpoint.deadline_ms().is_some() || checkpoint.waits.is_none();
+                let pending = checkpoint.log.as_ref().map_or(&[][..], |log| &log.signals);
+                self.scope.found_waits(has_deadline, pending);
+                OpenConversation::Stored(Box::new(checkpoint))
+            }
             Some(Err(why)) => OpenConversation::Garbage(why),
         })
     }
@@ -281,6 +304,9 @@ impl TurnRun {
     }
 
     pub(crate) async fn handle(&self, found: OpenConversation, ctx: &mut Ctx) -> End {
+        if let Some(flow) = self.busy_flow(&found, ctx) {
+            return Box::pin(self.meanwhile(found, flow, ctx)).await;
+        }
         match found {
             OpenConversation::Nothing => self.route(ctx).await,
             OpenConversation::Memory(live) => self.answered(live, ctx).await,
@@ -291,6 +317,10 @@ impl TurnRun {
 
     /// Hands the message to the handler its route leads to.
     pub(crate) async fn route(&self, ctx: &mut Ctx) -> End {
+        if self.scope.message().kind.starts_with(record::OWN_KINDS) {
+            // A fallback passes on a deadline or signal whose conversation cannot resume.
+            return End::Over;
+        }
         if let Some(tap) = self.tap().filter(|tap| matches!(tap.shown_by, ShownBy::Question(_))) {
             // Its question is no longer open.
             let notified = Box::pin(self.notify_inactive(&tap, ctx)).await;

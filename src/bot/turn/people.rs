@@ -118,7 +118,8 @@ impl TurnRun {
 
     /// Notes what the user said.
     pub(crate) fn remember_user(&self, ctx: &Ctx) {
-        if self.scope.cause() == Cause::Journaled || self.scope.cause() == Cause::Message {
+        let is_message = matches!(self.scope.cause(), Cause::Journaled | Cause::Message);
+        if is_message && !self.scope.remembers_user() {
             let kind = || holds(&ctx.heard()).map(|kind| format!("[{kind}]")).unwrap_or_default();
             match ctx.text().trim() {
                 "" => self.scope.remember(Speaker::User, &kind()),

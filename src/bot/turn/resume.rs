@@ -1,6 +1,7 @@
 //! A chat comes from another replica, or from an earlier life: its conversation continues from what
 //! is stored (guarantees C1, C8), or the fallback decides (guarantee C7).
 
+use super::replay::Restored;
 use super::run_step::drive;
 use super::scope::Stored;
 use super::state::{End, Fresh, TurnRun};
@@ -8,6 +9,8 @@ use crate::bot::context::Ctx;
 use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::code::{BeginError, StartPoint};
 use crate::bot::conversation::core::{Given, MidStep, Replay};
+use crate::bot::conversation::log::{Log, Mark, OpenWait};
+use crate::bot::conversation::recorder::{Goal, StoredWait};
 use crate::bot::error::RuntimeError;
 use crate::bot::events::{Event, HandoverOutcome, Interruption};
 use crate::bot::handover::{Fallback, Interrupted, Migration};
@@ -40,11 +43,37 @@ impl TurnRun {
             true => checkpoint.back(),
             false => checkpoint,
         };
+        let (is_replayable, is_retry) = (checkpoint.is_replayable(), self.is_its(&checkpoint));
+        let (live, given) = match self.take_over(checkpoint, ctx).await {
+            Ok(taken) => taken,
+            Err(end) => return end,
+        };
+        if !is_replayable {
+            return self.converse(live, given, true, ctx.is_changed()).await;
+        }
+        live.core.expect_answer();
+        match self.restore(live, ctx).await {
+            Restored::AtWait(live) => self.answered(live, ctx).await,
+            Restored::Moved(End::Over) if !is_retry => End::Unanswered,
+            Restored::Moved(End::Waits(live)) if !is_retry => {
+                self.report_unhandled(live.flow.plan.name);
+                End::Waits(live)
+            }
+            Restored::Moved(end) => end,
+        }
+    }
+
+    /// Returns the conversation of a checkpoint with its input, or the end of the turn if the fallback had to decide.
+    pub(super) async fn take_over(
+        &self,
+        checkpoint: Checkpoint,
+        ctx: &mut Ctx,
+    ) -> Result<(Box<Live>, Vec<Given>), End> {
         let name = checkpoint.flow.clone();
         match self.revive(&checkpoint, ctx) {
             Ok((live, resumed)) => {
                 self.handover(&name, resumed.outcome);
-                self.converse(live, resumed.given, true, ctx.is_changed()).await
+                Ok((live, resumed.given))
             }
             Err((reason, why)) => {
                 let stored = checkpoint.stub.is_none();
@@ -55,7 +84,7 @@ impl TurnRun {
                     state: stored.then_some(checkpoint.state),
                     initial: checkpoint.initial,
                 };
-                self.fall_back(lost, checkpoint.version, why, ctx).await
+                Err(self.fall_back(lost, checkpoint.version, why, ctx).await)
             }
         }
     }
@@ -96,15 +125,19 @@ impl TurnRun {
         let Some(flow) = self.runtime.flows.get(checkpoint.flow.as_str()) else {
             return changed("this bot has no flow with that name");
         };
-        if flow.plan.stackful {
+        if flow.plan.stackful && !flow.plan.persistent {
             return changed("the flow was changed from named steps to a single function");
         }
         if checkpoint.ephemeral && *checkpoint.fingerprint != *flow.fingerprint {
             return changed("the flow's steps or state type changed");
         }
-        let resumed = self.how(checkpoint, ctx);
+        let mut log = checkpoint.log.clone().unwrap_or_default();
+        let (resumed, goal) = match self.how_logged(checkpoint, &mut log) {
+            Some((resumed, goal)) => (resumed, Some(goal)),
+            None => (self.how(checkpoint, ctx), None),
+        };
         let (id, trail) = (checkpoint.conversation.clone(), checkpoint.trail.clone());
-        let fresh = Fresh { id, visit: resumed.visit, trail };
+        let fresh = Fresh { id, visit: resumed.visit, trail, log, goal };
         let (step, state) = (checkpoint.step.clone(), checkpoint.state.clone());
         let same = checkpoint.version == flow.plan.version;
         let from = StartPoint::Checkpoint { step, state, same };
@@ -112,14 +145,16 @@ impl TurnRun {
         match live {
             Ok(live) => {
                 self.resume_calls(&live.core, checkpoint);
-                if resumed.replay.is_some() {
+                if resumed.replay.is_some() && !checkpoint.is_replayable() {
                     live.core.restore_shown(Some(checkpoint.shown.clone().unwrap_or_default()));
                 }
                 if self.is_its(checkpoint) {
                     live.core.has_come_at(checkpoint.came_at);
                 }
                 let row = match self.scope.stored() {
-                    Stored::Known(Some(revision)) => Some(LiveRow { revision, stub: false }),
+                    Stored::Known(Some(revision)) => {
+                        Some(LiveRow { revision, stub: false, is_logged: checkpoint.log.is_some() })
+                    }
                     _ => None,
                 };
                 Ok((Box::new(Live { row, stored: resumed.stored, ..*live }), resumed))
@@ -130,6 +165,37 @@ impl TurnRun {
                 changed("the flow's version changed and it has no migration")
             }
         }
+    }
+
+    /// Returns how a step replays its log, or `None` if the log does not lead back to its position.
+    fn how_logged(&self, checkpoint: &Checkpoint, log: &mut Log) -> Option<(Resumed, Goal)> {
+        if !log.is_replayable() {
+            return None;
+        }
+        // The replies of this visit were committed together with its checkpoint, so their ids can continue.
+        let mut visit = checkpoint.visit.saturating_sub(1);
+        let (mut stored, is_retry) = (None, self.is_its(checkpoint));
+        let wait = |wait, asked| {
+            let shown = checkpoint.shown.clone();
+            Goal::Wait(Box::new(StoredWait { wait, asked, shown, is_answered: false }))
+        };
+        let goal = match (log.wait.take(), log.mark) {
+            (Some(open), _) => wait(open, checkpoint.question_send()),
+            // The answer became a dead letter. It must not fail the step again, so its question is open again.
+            (None, Some(mark)) if mark.answered && !is_retry => {
+                visit = checkpoint.visit;
+                wait(OpenWait { awaited: log.undo_answer()?, timeouts: None }, None)
+            }
+            (None, mark) => {
+                let mark = mark?;
+                stored = Some((checkpoint.visit, MidStep::Logged(log.outcomes.len())));
+                Goal::Mark(Mark { posts: if is_retry { mark.posts } else { 0 }, ..mark })
+            }
+        };
+        let tries = checkpoint.waits.map_or(0, |waits| waits.tries);
+        let replay = Some(Replay { sends: checkpoint.sends, tries });
+        let outcome = HandoverOutcome::Continued;
+        Some((Resumed { visit, replay, given: Vec::new(), stored, outcome }, goal))
     }
 
     /// Where in its step it goes on, and what it is given.
@@ -152,6 +218,9 @@ impl TurnRun {
             outcome: HandoverOutcome::Restarted,
         };
         match (&checkpoint.answer, checkpoint.waits) {
+            _ if checkpoint.log.as_ref().is_some_and(|log| log.overflowed) => {
+                restarted(another, None)
+            }
             // It waited at its first question: up to there the step runs silently. From there on
             // it is a visit of its own: this replica or another may have gone on from here before,
             // with another message or without one, and what was said then may be known already.
@@ -197,7 +266,7 @@ impl TurnRun {
         checkpoint.ticket.is_some() && checkpoint.ticket == self.scope.journaled()
     }
 
-    fn handover(&self, name: &str, outcome: HandoverOutcome) {
+    pub(super) fn handover(&self, name: &str, outcome: HandoverOutcome) {
         let (key, name) = (self.chat(), name.to_owned());
         self.runtime.events.emit(Event::Handover { key, name, outcome });
     }

@@ -11,7 +11,9 @@ mod buttons;
 mod handoff;
 mod reply;
 mod run_state;
+mod sent;
 mod typing;
+mod waits;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,7 +29,7 @@ use crate::bot::calls::ledger::Ledger;
 use crate::bot::conversation::lent_turn::LentTurn;
 use crate::bot::delivery::failures::notify_conversation;
 use crate::bot::delivery::record::OWN_KINDS;
-use crate::bot::error::{BoxError, ReplyError, RuntimeError};
+use crate::bot::error::{BoxError, ReplyError, RuntimeError, SignalError};
 use crate::bot::events::Event;
 use crate::bot::handle::BotHandle;
 use crate::bot::people::history::{Note, Speaker};
@@ -85,6 +87,8 @@ pub(crate) struct Scope {
     // sides are tasks' short critical sections.
     said: Mutex<Said>,
     typing: typing::Typing,
+    sent: Mutex<sent::Sent>,
+    waits: Mutex<waits::FoundWaits>,
     pub(super) calls: Ledger,
     /// The message's first ticket, if it is a retried dead letter.
     pub(super) retried: Option<TicketId>,
@@ -141,6 +145,8 @@ impl Scope {
             holding,
             said,
             typing,
+            sent: Mutex::default(),
+            waits: Mutex::default(),
             run: run_state::RunState::new(attempt),
             pauses,
             calls: Ledger::default(),
@@ -306,7 +312,11 @@ impl Scope {
         write: Option<Op>,
         said: &[Outgoing],
     ) -> Result<Vec<Revision>, CommitError> {
-        let ops: Vec<Op> = write.into_iter().chain(self.sends(said.to_vec())).collect();
+        let ops: Vec<Op> = write
+            .into_iter()
+            .chain(self.sends(said.to_vec()))
+            .chain(self.sent_write(said))
+            .collect();
         let written = match ops.is_empty() {
             true => Ok(Vec::new()),
             false => self.services.store.commit(self.authority(), ops).await,
@@ -502,6 +512,18 @@ impl LentTurn for Scope {
 
     fn step_timeout(&self) -> Duration {
         Self::step_timeout(self)
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.services.store.now_ms()
+    }
+
+    fn has_durable_steps(&self) -> bool {
+        self.services.has_durable_steps()
+    }
+
+    fn signal_taken(&self, id: &str, error: Option<SignalError>) {
+        Self::signal_taken(self, id, error);
     }
 
     fn calendar(&self) -> Calendar {

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use super::runtime::Runtime;
 use super::scope::Scope;
 use crate::bot::conversation::checkpoint::Checkpoint;
+use crate::bot::conversation::log::Log;
+use crate::bot::conversation::recorder::Goal;
 use crate::bot::conversation::trail::Trail;
 use crate::bot::error::RuntimeError;
 use crate::bot::services::live_chats::Live;
@@ -54,6 +56,15 @@ pub(crate) struct TurnRun {
 pub(crate) type Places = parking_lot::Mutex<Vec<tokio::sync::OwnedSemaphorePermit>>;
 
 impl OpenConversation {
+    /// Returns `true` if the conversation sleeps or waits for a signal.
+    pub(crate) fn is_busy(&self) -> bool {
+        match self {
+            Self::Memory(live) => live.core.is_busy(),
+            Self::Stored(stored) => stored.is_busy(),
+            Self::Nothing | Self::Garbage(_) => false,
+        }
+    }
+
     pub(crate) fn into_live(self) -> Option<Box<Live>> {
         match self {
             Self::Memory(live) => Some(live),
@@ -70,11 +81,15 @@ pub(crate) struct Fresh {
     pub(crate) visit: u32,
     /// The way it came.
     pub(crate) trail: Trail,
+    /// Its pending signals, and the outcomes to replay.
+    pub(crate) log: Log,
+    /// The end of that replay. Without one, the outcomes are ignored.
+    pub(crate) goal: Option<Goal>,
 }
 
 impl Fresh {
     /// One that has come no way yet.
     pub(crate) fn new(id: &str, visit: u32) -> Self {
-        Self { id: id.to_owned(), visit, trail: Trail::default() }
+        Self { id: id.to_owned(), visit, trail: Trail::default(), log: Log::default(), goal: None }
     }
 }

@@ -1,4 +1,4 @@
-//! The timers of conversations that wait (guarantee B6).
+//! The in-memory timers of conversations that have no replicated deadline (guarantee B6).
 //!
 //! Problem: when a wait's time is over, another replica may have the chat, or the answer may be in
 //! the queue already.
@@ -35,6 +35,10 @@ pub(crate) fn arm(
     live: &Live,
     earliest: BootInstant,
 ) -> Option<Sleeper> {
+    if live.row.is_some_and(|row| row.is_logged) {
+        // Its timers are a replicated deadline.
+        return None;
+    }
     let (at, number) = live.core.due_at()?;
     let core = Arc::downgrade(&live.core);
     let matches = live.matching();

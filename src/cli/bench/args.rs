@@ -155,6 +155,9 @@ pub(crate) struct SizeArgs {
     /// Start a persistent conversation in each chat and leave it open
     #[arg(long)]
     pub(crate) conversations: bool,
+    /// Give each conversation's question a timeout and an idle reminder
+    #[arg(long, requires = "conversations")]
+    pub(crate) timers: bool,
     /// Unload a conversation after its chat has been idle for this long
     #[arg(long, value_name = "TIME", value_parser = time, requires = "conversations")]
     pub(crate) unload_after: Option<Duration>,

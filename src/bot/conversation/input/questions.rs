@@ -54,7 +54,8 @@ impl<'c, S> Ask<'c, S, String> {
     /// c.state = c.ask("Which day?").buttons(["Today", "Tomorrow"]).date().check(is_open).await?;
     /// # Ok(()) }
     /// ```
-    pub fn date(self) -> Ask<'c, S, Date> {
+    pub fn date(mut self) -> Ask<'c, S, Date> {
+        self.depend_on_day();
         let calendar = self.convo().core().scope().map(|scope| scope.calendar());
         self.localized(move |text, locale, message| {
             // Without a turn, the question fails before it reads an answer.

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::sent::Compared;
 use super::{Cause, Scope};
 use crate::bot::delivery::{failures, files, priority, send};
 use crate::bot::error::ReplyError;
@@ -17,7 +18,11 @@ use crate::types::VALUE_BYTES_MAX;
 
 impl Scope {
     /// Says something under a stable id, in as many parts as its platform wants.
-    pub(crate) async fn send(&self, id: String, content: Content) -> Result<(), ReplyError> {
+    pub(crate) async fn send(
+        &self,
+        mut id: String,
+        mut content: Content,
+    ) -> Result<(), ReplyError> {
         self.check().map_err(|reason| self.lost_reply(reason))?;
         let bytes = content.text.len();
         // What is more than text has it twice, for programs that read text alone.
@@ -32,13 +37,24 @@ impl Scope {
         if content.is_question && self.services.people.person && !Box::pin(self.may_ask()).await? {
             return Ok(());
         }
+        let reply = match self.compare_with_sent(&mut id, &mut content) {
+            Compared::Drop => return Ok(()),
+            Compared::Repeat => None,
+            Compared::New(reply) => Some(reply),
+        };
         let platform = platform.in_chat(self.chat());
         let answered_by = send::ask_under(platform, &content, &self.message);
+        let (to, is_new) = ((provider, platform), reply.is_some());
         if platform.takes_as_it_is(&content) && answered_by.is_none() {
-            self.remember(Speaker::Bot, &content.text);
-            return self.send_part((provider, platform), id, content).await;
+            if is_new {
+                self.remember(Speaker::Bot, &content.text);
+            }
+            self.send_part(to, id, content).await?;
+        } else {
+            Box::pin(self.send_fitted(to, id, content, answered_by, is_new)).await?;
         }
-        Box::pin(self.send_fitted((provider, platform), id, content, answered_by)).await
+        reply.into_iter().for_each(|reply| self.note_sent(reply));
+        Ok(())
     }
 
     /// Sends what the platform does not take as it is, in as many parts as it needs.
@@ -48,11 +64,14 @@ impl Scope {
         id: String,
         content: Content,
         answered_by: Option<Option<String>>,
+        is_new: bool,
     ) -> Result<(), ReplyError> {
         let content = files::read(content).await?;
         let mut parts = fit(&content, platform)?;
         Part::mark(&mut parts, &content, &id);
-        self.remember_reply(&content);
+        if is_new {
+            self.remember_reply(&content);
+        }
         self.bind_buttons(&content, &mut parts, platform);
         if let (Some(asked), Some(last)) = (answered_by, parts.last_mut()) {
             last.awaits_reply = true;

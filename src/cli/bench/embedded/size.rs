@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::cluster::{Cluster, Who};
 use super::{Fault, load, process};
-use crate::bot::{Bot, Convo, Coordination, Ctx, Flow, FlowId, Next, Route};
+use crate::bot::{Bot, Convo, Coordination, Ctx, Flow, FlowId, Idle, Next, Route};
 use crate::cli::bench::args::SizeArgs;
 use crate::cli::bench::report::{Checks, Report};
 use crate::cli::output::with_progress;
@@ -22,7 +22,7 @@ use crate::coordinator::CoordinatorOptions;
 use crate::provider::webhook::WebhookProvider;
 use crate::raft;
 use crate::steps;
-use crate::store::{GroupStore, Store};
+use crate::store::{Feature, GroupStore, Store};
 use crate::tls::Mode;
 use crate::types::{ChatKey, Message, Prefix};
 
@@ -43,10 +43,19 @@ const GREETING: &str = "Hello! What would you like to eat today?";
 
 steps! { enum At { Dish } }
 
-const ORDER: FlowId<()> = FlowId::new("order");
+/// Longer than any run, so that no timer fires.
+const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-async fn order(_at: At, c: &mut Convo<()>) -> crate::bot::Result<Next<At>> {
-    c.ask(GREETING).await?;
+/// The state says whether the question has timers.
+const ORDER: FlowId<bool> = FlowId::new("order");
+
+async fn order(_at: At, c: &mut Convo<bool>) -> crate::bot::Result<Next<At>> {
+    if c.state {
+        c.idle(DAY, Idle::say("Are you still there?"));
+        c.ask(GREETING).timeout(2 * DAY).await?;
+    } else {
+        c.ask(GREETING).await?;
+    }
     c.end()
 }
 
@@ -57,6 +66,7 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &SizeArgs) -> Result<Re
     let mut command = format!("botmesh bench size --chats {chats} --seconds {seconds}");
     command.extend((replies > 1).then(|| format!(" --replies {replies}")));
     command.extend(conversations.then_some(" --conversations"));
+    command.extend(args.timers.then_some(" --timers"));
     command.extend(unload_after.map(|after| format!(" --unload-after {}ms", after.as_millis())));
     let mut report = Report::new(command, 1);
     let mut cluster = Cluster::start(program, tls).await?;
@@ -69,6 +79,17 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &SizeArgs) -> Result<Re
     with_progress(|| "writing the state to disk".to_owned(), cluster.saved()).await;
     report.add("rss_with_bot", "MiB", vec![process::resident_mib(std::process::id())?]);
     report.add("conversations_in_memory", "1", vec![bot.chats_in_memory() as f64]);
+    if let Some(silence) = unload_after {
+        let unloaded = async {
+            while bot.chats_in_memory() > 0 {
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        let waited = timeout(silence.saturating_add(PATIENCE), unloaded);
+        with_progress(|| "unloading the conversations".to_owned(), waited).await?;
+        let name = if args.timers { "rss_unloaded_with_timers" } else { "rss_unloaded" };
+        report.add(name, "MiB", vec![process::resident_mib(std::process::id())?]);
+    }
     bot.stop().await?;
     idle(&cluster, "filled", &[], seconds, &mut report).await?;
 
@@ -176,14 +197,14 @@ async fn start_bot(
     let room = Arc::new(Semaphore::new((IN_FLIGHT * AT_ONCE.div_ceil(replies)) as usize));
     let store = GroupStore::new(cluster.group(), Prefix::new("size")?);
     let coordination = Coordination::new(store.coordinator(CoordinatorOptions::default()));
-    let (converses, handled) = (args.conversations, room.clone());
+    let (converses, has_timers, handled) = (args.conversations, args.timers, room.clone());
     let mut bot = Bot::builder().flow(Flow::new(ORDER, order).persistent());
     bot = bot.on(Route::Any, async move |ctx: &mut Ctx| {
         for _ in 1..replies {
             ctx.reply(GREETING).await?;
         }
         match converses {
-            true => ctx.enter(ORDER, ()).await?,
+            true => ctx.enter(ORDER, has_timers).await?,
             false => ctx.reply(GREETING).await?,
         }
         handled.add_permits(1);
@@ -195,6 +216,13 @@ async fn start_bot(
     let bot = bot.provider(WebhookProvider::new("web")).store(store).coordination(coordination);
     let bot = bot.build().await?;
     bot.start().await?;
+    // Until then, timers would stay in memory.
+    let upgraded = async {
+        while has_timers && !bot.store().supports(Feature::DurableSteps) {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(PATIENCE, upgraded).await?;
     Ok((bot, room))
 }
 

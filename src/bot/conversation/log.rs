@@ -1,0 +1,166 @@
+//! The stored record of the waits in one visit of a step (guarantees DA1, DT1, DS2).
+//!
+//! The log is a field of the checkpoint, so it changes atomically with the step and its state. It is written only if
+//! the store supports `Feature::DurableSteps`, because an earlier release would drop it.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::timeouts::Timeouts;
+use crate::types::Message;
+
+/// The most outcomes that are stored for one visit of a step.
+pub(crate) const OUTCOMES_MAX: usize = 1_000;
+/// The total size of those outcomes, as JSON.
+pub(crate) const OUTCOME_BYTES_MAX: usize = 128 * 1024;
+/// The most signals that a conversation stores until it waits for them.
+pub(crate) const SIGNALS_MAX: usize = 16;
+/// The size of one signal's value, as JSON.
+pub(crate) const SIGNAL_BYTES_MAX: usize = 16 * 1024;
+
+/// See the module.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Log {
+    /// The finished waits of this visit, in order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) outcomes: Vec<Outcome>,
+    /// The open wait. It is absent in the middle of a step, and if the step has to restart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) wait: Option<OpenWait>,
+    /// In the middle of a step: how far the step was at its last outcome.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) mark: Option<Mark>,
+    /// The signals that no wait has received yet, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) signals: Vec<Signal>,
+    /// The user's language when the step was entered. The text of a question can depend on it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lang: Option<String>,
+    /// In the middle of a step: the id of the deadline or signal message that resumed the conversation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cause: Option<String>,
+    /// The outcomes exceeded a limit and are not stored.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) overflowed: bool,
+}
+
+impl Log {
+    /// Returns `true` if a replay with this log reaches the position at which it was written.
+    pub(crate) fn is_replayable(&self) -> bool {
+        !self.overflowed && (self.wait.is_some() || self.mark.is_some())
+    }
+
+    /// Returns the part of the log that outlasts a visit.
+    pub(crate) fn for_new_visit(self) -> Self {
+        Self { signals: self.signals, lang: self.lang, ..Self::default() }
+    }
+
+    /// Undoes the last answer and all outcomes after it, and returns its question.
+    pub(crate) fn undo_answer(&mut self) -> Option<Awaited> {
+        let undone = self.outcomes.split_off(self.outcomes.iter().rposition(Outcome::is_answer)?);
+        let question = undone.first().map(|outcome| outcome.awaited.clone());
+        self.signals.splice(0..0, undone.into_iter().filter_map(Outcome::into_signal));
+        question
+    }
+}
+
+/// The thing that a step waits for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Awaited {
+    /// The answer to the question with this digest.
+    Question(String),
+    /// The end of a sleep.
+    Sleep,
+    /// The signal with this name.
+    Signal(String),
+}
+
+impl Awaited {
+    pub(crate) fn is_question(&self) -> bool {
+        matches!(self, Self::Question(_))
+    }
+}
+
+/// A finished wait.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Outcome {
+    pub(crate) awaited: Awaited,
+    pub(crate) ending: Ending,
+}
+
+impl Outcome {
+    pub(crate) fn is_pause(&self) -> bool {
+        matches!(self.ending, Ending::Paused(_))
+    }
+
+    /// Returns `true` if a message of the user ended the wait.
+    pub(crate) fn is_answer(&self) -> bool {
+        matches!(self.ending, Ending::Answer(_) | Ending::Exhausted(_))
+    }
+
+    pub(crate) fn into_signal(self) -> Option<Signal> {
+        match self.ending {
+            Ending::Signal(signal) => Some(signal),
+            _ => None,
+        }
+    }
+}
+
+/// How a wait ended.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Ending {
+    /// The question accepted this message. A typed choice has already been converted into a tap.
+    Answer(Box<Message>),
+    /// The timeout or the sleep ended.
+    Elapsed,
+    /// This number of consecutive sleeps ended without releasing the turn.
+    Paused(u32),
+    /// The question received this number of invalid answers and gave up.
+    Exhausted(u32),
+    /// The platform did not deliver the question.
+    Undelivered { why: String, window_closed: bool },
+    /// The wait received this signal.
+    Signal(Signal),
+}
+
+/// A wait that has not ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OpenWait {
+    pub(crate) awaited: Awaited,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) timeouts: Option<Timeouts>,
+}
+
+impl OpenWait {
+    /// Restarts the timers after a handoff. A sleep still ends at its original time.
+    pub(crate) fn restart(&mut self, now_ms: u64) {
+        if let Some(timeouts) = self.timeouts.as_mut().filter(|_| self.awaited != Awaited::Sleep) {
+            timeouts.restart(now_ms);
+        }
+    }
+}
+
+/// The position of a step at its last outcome.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Mark {
+    /// The number of replies that the visit had sent.
+    pub(crate) sends: u32,
+    /// The number of messages that this turn had posted to other chats.
+    pub(crate) posts: u32,
+    /// Whether this turn's message is the last answer among the outcomes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) answered: bool,
+}
+
+/// A signal that was accepted for a conversation.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Signal {
+    /// The id of its journaled message.
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) value: Value,
+}
