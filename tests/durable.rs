@@ -12,3 +12,5 @@ mod long_steps;
 mod sigterm;
 #[path = "durable/upgrade.rs"]
 mod upgrade;
+#[path = "durable/waits.rs"]
+mod waits;

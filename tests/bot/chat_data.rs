@@ -217,6 +217,10 @@ async fn use_every_feature(bot: &Bot, user: &ScriptedUser) -> Value {
     let deferred = json!({ "id": "late", "chat": chat, "text": "hi" }).to_string();
     plant_row(bot, &format!("botmesh.later:x:{:020}", chat.to_string().len()), &deferred).await;
     plant_row(bot, &format!("botmesh.looked/{}", digest(&chat.to_string())), "{}").await;
+    // This row exists only while a long handler runs.
+    let participant = chat.participant.iter().map(|name| format!("/{}", digest(name)));
+    let name = digest(&format!("x:{}", chat.chat)) + &participant.collect::<String>();
+    plant_row(bot, &format!("botmesh.sent/{name}"), "{}").await;
     let last = if chat.participant.is_none() {
         let rows = vec![(format!("thread:{}", chat.chat), b"7".to_vec())];
         bot.link().keep("x", rows, DAY).await.unwrap();
@@ -225,6 +229,7 @@ async fn use_every_feature(bot: &Bot, user: &ScriptedUser) -> Value {
         bot.store().commit(Authority::Nobody, vec![put]).await.unwrap();
         user.says("order").await;
         until("it is asked", || user.heard_texts().contains(&"Which size?".to_owned())).await;
+        handle.signal(chat, "paid", true).key("payment-1").await.unwrap();
         handle.hand_to_person(chat).await.unwrap();
         "conversation"
     } else {
