@@ -25,8 +25,8 @@ use crate::tls::Mode;
 use crate::types::Prefix;
 
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The number of messages before each measurement. The first one also waits for the protocol version to be agreed.
-const WARM_UP: u32 = 20;
+/// The chats take turns, and the first message of each is not measured.
+const CHATS: usize = 50;
 
 crate::steps! { enum At { Wait } }
 
@@ -51,7 +51,7 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &StepsArgs) -> Result<R
         Ok(ctx.reply("Done.").await?)
     });
     talk(&cluster, "calls", calls, args.messages).await?;
-    let samples = samples.lock().split_off(WARM_UP as usize);
+    let samples = samples.lock().split_off(CHATS);
     let mut medians = [0.0; 3];
     for (at, name) in ["bare_commit", "recorded_call", "at_most_once_call"].iter().enumerate() {
         let mut took: Vec<f64> = samples.iter().map(|sample| sample[at]).collect();
@@ -97,13 +97,14 @@ async fn talk(cluster: &Cluster, name: &str, bot: BotBuilder, count: u32) -> Res
     let ears = Ears::default();
     let bot = bot.provider(ears.clone()).store(store).coordination(coordination).build().await?;
     bot.start().await?;
-    let mut user = User::new(vec![bot.link()], &ears, name.to_owned());
-    for _ in 0..WARM_UP {
+    let user = |chat| User::new(vec![bot.link()], &ears, format!("{name}-{chat}"));
+    let mut users: Vec<User> = (0..CHATS).map(user).collect();
+    for user in &mut users {
         user.says().await?;
     }
     let before = cluster.applied();
-    for _ in 0..count {
-        user.says().await?;
+    for message in 0..count as usize {
+        users[message % CHATS].says().await?;
     }
     let entries = (cluster.applied() - before) as f64 / f64::from(count);
     bot.stop().await?;
