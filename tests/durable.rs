@@ -4,6 +4,8 @@
 
 #[path = "durable/calls.rs"]
 mod calls;
+#[path = "durable/crash_test.rs"]
+mod crash_test;
 #[path = "durable/deadlines.rs"]
 mod deadlines;
 #[path = "durable/long_steps.rs"]

@@ -182,6 +182,14 @@ impl ScriptedProvider {
         self.inner.transcript.lock().resent
     }
 
+    /// Returns the replies that each chat has received.
+    pub(crate) fn replies(&self) -> Vec<(ChatKey, Vec<Content>)> {
+        let transcript = self.inner.transcript.lock();
+        let content = |heard: &Heard| transcript.contents.get(&heard.id).cloned();
+        let chats = transcript.heard.iter();
+        chats.map(|(chat, all)| (chat.clone(), all.iter().filter_map(content).collect())).collect()
+    }
+
     /// The link of the running bot.
     async fn link(&self) -> Link {
         let mut link = self.inner.link.subscribe();
@@ -346,21 +354,24 @@ impl ScriptedUser {
     ///
     /// Panics if there is no such choice, or if the bot does not accept the message.
     pub async fn taps_in(&self, reply: &Heard, title: &str) -> &Self {
+        let tap = self.tap(reply, title).unwrap_or_else(|why| panic!("{}: {why}", self.chat));
+        self.deliver(tap).await;
+        self
+    }
+
+    /// Returns the message that selecting this title in `reply` sends.
+    pub(crate) fn tap(&self, reply: &Heard, title: &str) -> Result<Message, String> {
         let content = self.content_of(reply);
         let choices = content.choices();
         let Some((id, _)) = choices.iter().find(|choice| choice.1 == title) else {
-            panic!(
-                "{}: no button or row is titled {title:?}; the choices are {choices:?}",
-                self.chat
-            )
+            return Err(format!(
+                "no button or row is titled {title:?}; the choices are {choices:?}"
+            ));
         };
         let token = self.provider.inner.transcript.lock().questions.get(&reply.id).cloned();
-        let tap =
-            Message::text(format!("{}-{}", self.chat.chat, number()), self.chat.clone(), title)
-                .with_received(&Received::Choice(Choice::new(*id, title)))
-                .with_question(&token.unwrap_or_default());
-        self.deliver(tap).await;
-        self
+        Ok(Message::text(format!("{}-{}", self.chat.chat, number()), self.chat.clone(), title)
+            .with_received(&Received::Choice(Choice::new(*id, title)))
+            .with_question(&token.unwrap_or_default()))
     }
 
     /// Returns the full content of a reply, including media and buttons.

@@ -4,6 +4,7 @@
 //! - [`MemoryHub`] replaces the cluster, so that several replicas can run in one process.
 //!   [`MemoryHub::before_upgrade`] simulates a cluster that does not support durable steps yet.
 //! - [`ManualClock`] advances only when the test tells it to.
+//! - [`CrashTest`] crashes a bot at every commit of a scripted conversation.
 //! - [`SimCluster`] runs real nodes on a deterministic simulated network.
 //!
 //! This example crashes one replica in the middle of a conversation, and continues on another:
@@ -35,6 +36,7 @@
 //! # Ok(()) }
 //! ```
 
+mod crash;
 mod sim;
 
 pub use crate::clock::ManualClock;
@@ -42,4 +44,5 @@ pub use crate::coordinator::{CoordinatorOptions, MemoryCoordinator};
 pub use crate::group::{Limits, MemoryHub};
 pub use crate::provider::scripted::{Heard, ScriptedProvider, ScriptedUser};
 pub use crate::store::MemoryStore;
+pub use crash::{Calls, CrashFailure, CrashReport, CrashTest};
 pub use sim::{Gone, Replica, Sim, SimCluster, SimCounts, SimReport, SimUser};
