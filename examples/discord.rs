@@ -9,6 +9,13 @@ use std::process::ExitCode;
 use botmesh::bot::{BotBuilder, Route};
 use botmesh::provider::discord::Discord;
 
+pub(crate) fn handlers(builder: BotBuilder) -> BotBuilder {
+    builder
+        // Matches a slash command that is registered with Discord, or the text `/order`.
+        .command("order", async |ctx| Ok(ctx.reply("Ordered.").await?))
+        .on(Route::Any, async |ctx| Ok(ctx.reply(format!("You said: {}", ctx.text())).await?))
+}
+
 fn bot(builder: BotBuilder) -> BotBuilder {
     let token =
         std::env::var("DISCORD_TOKEN").expect("DISCORD_TOKEN must be set to the bot's token");
@@ -16,11 +23,7 @@ fn bot(builder: BotBuilder) -> BotBuilder {
     if let Ok(url) = std::env::var("DISCORD_API") {
         discord = discord.base_url(url);
     }
-    builder
-        .provider(discord)
-        // Matches a slash command that is registered with Discord, or the text `/order`.
-        .command("order", async |ctx| Ok(ctx.reply("Ordered.").await?))
-        .on(Route::Any, async |ctx| Ok(ctx.reply(format!("You said: {}", ctx.text())).await?))
+    handlers(builder).provider(discord)
 }
 
 fn main() -> ExitCode {

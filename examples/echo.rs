@@ -2,18 +2,19 @@
 //!
 //! `cargo run -p examples --example echo`
 
-use botmesh::bot::{Bot, Result, Route};
+use botmesh::bot::{Bot, BotBuilder, Result, Route};
 use botmesh::testing::ScriptedProvider;
+
+pub(crate) fn handlers(builder: BotBuilder) -> BotBuilder {
+    builder
+        .command("shout", async |ctx| Ok(ctx.reply(ctx.args().to_uppercase()).await?))
+        .on(Route::Any, async |ctx| Ok(ctx.reply(format!("echo: {}", ctx.text())).await?))
+}
 
 #[tokio::main]
 async fn main() -> Result {
     let chat = ScriptedProvider::new("terminal");
-    let bot = Bot::builder()
-        .provider(chat.clone())
-        .command("shout", async |ctx| Ok(ctx.reply(ctx.args().to_uppercase()).await?))
-        .on(Route::Any, async |ctx| Ok(ctx.reply(format!("echo: {}", ctx.text())).await?))
-        .build()
-        .await?;
+    let bot = handlers(Bot::builder()).provider(chat.clone()).build().await?;
     bot.start().await?;
 
     let ann = chat.user("ann");

@@ -14,17 +14,21 @@ use std::process::ExitCode;
 use botmesh::bot::{BotBuilder, Route};
 use botmesh::provider::email::{Email, Server};
 
+pub(crate) fn handlers(builder: BotBuilder) -> BotBuilder {
+    builder.on(Route::Any, async |ctx| {
+        let subject = ctx.message().extra["subject"].as_str().unwrap_or_default();
+        let answer = format!("You wrote {:?} about {subject:?}.", ctx.text());
+        Ok(ctx.reply(answer).await?)
+    })
+}
+
 fn bot(builder: BotBuilder) -> BotBuilder {
     let email = Email::new("email", variable("EMAIL_ADDRESS")).expect("invalid EMAIL_ADDRESS");
     let imap =
         server(&variable("EMAIL_IMAP")).expect("EMAIL_IMAP must be tls://USER:PASSWORD@HOST:993");
     let smtp =
         server(&variable("EMAIL_SMTP")).expect("EMAIL_SMTP must be tls://USER:PASSWORD@HOST:465");
-    builder.provider(email.imap(imap, "INBOX").smtp(smtp)).on(Route::Any, async |ctx| {
-        let subject = ctx.message().extra["subject"].as_str().unwrap_or_default();
-        let answer = format!("You wrote {:?} about {subject:?}.", ctx.text());
-        Ok(ctx.reply(answer).await?)
-    })
+    handlers(builder).provider(email.imap(imap, "INBOX").smtp(smtp))
 }
 
 fn variable(name: &str) -> String {

@@ -87,4 +87,11 @@ mod tests {
         clock.advance(Duration::from_secs(16)); // its 15 s lease expires
         chat_b.user("ann").says("Ann").await.hears("How many guests?").await;
     }
+
+    #[test]
+    fn a_crash_at_any_commit_changes_nothing() {
+        let test = botmesh::testing::CrashTest::new(|builder, _| super::bot(builder));
+        let test = test.says("ann", "book").says("ann", "Ann").says("ann", "some").says("ann", "4");
+        assert_eq!(test.taps("ann", "Yes").run().replies.last().unwrap(), "Booked.");
+    }
 }

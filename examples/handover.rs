@@ -7,7 +7,8 @@
 use std::time::Duration;
 
 use botmesh::bot::{
-    Bot, Convo, Coordination, Event, Fallback, Flow, FlowId, Flows, Handover, Next, Result, Route,
+    Bot, BotBuilder, Convo, Coordination, Event, Fallback, Flow, FlowId, Flows, Handover, Next,
+    Result, Route,
 };
 use botmesh::steps;
 use botmesh::testing::{ManualClock, MemoryCoordinator, MemoryHub, ScriptedProvider, ScriptedUser};
@@ -44,26 +45,33 @@ async fn feedback(c: &mut Convo<()>) -> Result {
     Ok(())
 }
 
+pub(crate) fn handlers(builder: BotBuilder) -> BotBuilder {
+    builder
+        .flow(Flow::new(TRIP, trip))
+        .conversation(FEEDBACK, feedback)
+        .on("trip", async |ctx| Ok(ctx.enter(TRIP, String::new()).await?))
+        .on("feedback", async |ctx| Ok(ctx.enter(FEEDBACK, ()).await?))
+        .on(Route::Any, async |ctx| Ok(ctx.reply("Type `trip` or `feedback`.").await?))
+}
+
+pub(crate) fn handover() -> Handover {
+    Handover {
+        flows: Flows::Forward,      // also resume flows that are not persistent
+        fallback: Fallback::Notify, // notify the user if a conversation cannot resume
+        ..Handover::default()
+    }
+}
+
 async fn replica(
     name: &str,
     hub: &MemoryHub,
     provider: &ScriptedProvider,
 ) -> Result<(Bot, MemoryCoordinator)> {
     let coordinator = MemoryCoordinator::new(hub, name);
-    let handover = Handover {
-        flows: Flows::Forward,      // also resume flows that are not persistent
-        fallback: Fallback::Notify, // notify the user if a conversation cannot resume
-        ..Handover::default()
-    };
-    let bot = Bot::builder()
+    let bot = handlers(Bot::builder())
         .provider(provider.clone())
         .store(hub.store(MemoryHub::default_prefix()))
-        .coordination(Coordination::new(coordinator.clone()).handover(handover))
-        .flow(Flow::new(TRIP, trip))
-        .conversation(FEEDBACK, feedback)
-        .on("trip", async |ctx| Ok(ctx.enter(TRIP, String::new()).await?))
-        .on("feedback", async |ctx| Ok(ctx.enter(FEEDBACK, ()).await?))
-        .on(Route::Any, async |ctx| Ok(ctx.reply("Type `trip` or `feedback`.").await?))
+        .coordination(Coordination::new(coordinator.clone()).handover(handover()))
         .build()
         .await?;
     bot.start().await?;

@@ -15,6 +15,13 @@ use botmesh::bot::{BotBuilder, Route};
 use botmesh::provider::Secret;
 use botmesh::provider::meta::Meta;
 
+pub(crate) fn handlers(builder: BotBuilder) -> BotBuilder {
+    builder.on(Route::Any, async |ctx| {
+        let answer = format!("{} received: {}", ctx.chat().channel, ctx.text());
+        Ok(ctx.reply(answer).await?)
+    })
+}
+
 fn bot(builder: BotBuilder) -> BotBuilder {
     let secret = Secret::new(variable("META_APP_SECRET"));
     let verify_token = Secret::new(variable("META_VERIFY_TOKEN"));
@@ -26,10 +33,7 @@ fn bot(builder: BotBuilder) -> BotBuilder {
         messenger = messenger.base_url(&url);
         instagram = instagram.base_url(&url);
     }
-    builder.provider(messenger).provider(instagram).on(Route::Any, async |ctx| {
-        let answer = format!("{} received: {}", ctx.chat().channel, ctx.text());
-        Ok(ctx.reply(answer).await?)
-    })
+    handlers(builder).provider(messenger).provider(instagram)
 }
 
 fn variable(name: &str) -> String {

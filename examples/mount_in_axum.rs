@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use axum::Router;
 use axum::extract::State;
 use axum::routing::get;
-use botmesh::bot::{Bot, Result, Route};
+use botmesh::bot::{Bot, BotBuilder, Result, Route};
 use botmesh::provider::webhook::WebhookProvider;
 use serde_json::{Value, json};
 
@@ -18,12 +18,12 @@ struct App {
     name: &'static str,
 }
 
+pub(crate) fn handlers(builder: BotBuilder) -> BotBuilder {
+    builder.on(Route::Any, async |ctx| Ok(ctx.reply(format!("echo: {}", ctx.text())).await?))
+}
+
 async fn serve() -> Result<SocketAddr> {
-    let bot = Bot::builder()
-        .provider(WebhookProvider::new("shop"))
-        .on(Route::Any, async |ctx| Ok(ctx.reply(format!("echo: {}", ctx.text())).await?))
-        .build()
-        .await?;
+    let bot = handlers(Bot::builder()).provider(WebhookProvider::new("shop")).build().await?;
     bot.start().await?;
     let app = Router::new()
         .route("/", get(async |State(app): State<App>| format!("this is {}", app.name)))

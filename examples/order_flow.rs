@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use botmesh::bot::{Bot, Convo, Coordination, Flow, FlowId, Next, Result, Route};
+use botmesh::bot::{Bot, BotBuilder, Convo, Coordination, Flow, FlowId, Next, Result, Route};
 use botmesh::coordinator::CoordinatorOptions;
 use botmesh::steps;
 use botmesh::testing::{MemoryCoordinator, MemoryHub, ScriptedProvider};
@@ -52,18 +52,22 @@ async fn order(at: At, c: &mut Convo<Order>) -> Result<Next<At>> {
     }
 }
 
+pub(crate) fn handlers(builder: BotBuilder) -> BotBuilder {
+    builder
+        .flow(Flow::new(ORDER, order).persistent().cancel_on("cancel", "Cancelled."))
+        .on("order", async |ctx| Ok(ctx.enter(ORDER, Order::default()).await?))
+        .on(Route::Any, async |ctx| Ok(ctx.reply("Type `order` to start.").await?))
+}
+
 async fn replica(
     coordinator: MemoryCoordinator,
     hub: &MemoryHub,
     provider: &ScriptedProvider,
 ) -> Result<Bot> {
-    let bot = Bot::builder()
+    let bot = handlers(Bot::builder())
         .provider(provider.clone())
         .store(hub.store(MemoryHub::default_prefix()))
         .coordination(Coordination::new(coordinator))
-        .flow(Flow::new(ORDER, order).persistent().cancel_on("cancel", "Cancelled."))
-        .on("order", async |ctx| Ok(ctx.enter(ORDER, Order::default()).await?))
-        .on(Route::Any, async |ctx| Ok(ctx.reply("Type `order` to start.").await?))
         .build()
         .await?;
     bot.start().await?;

@@ -7,7 +7,7 @@
 
 use std::path::PathBuf;
 
-use botmesh::bot::{Bot, Coordination, Result, Route};
+use botmesh::bot::{Bot, BotBuilder, Coordination, Result, Route};
 use botmesh::coordinator::CoordinatorOptions;
 use botmesh::provider::webhook::WebhookProvider;
 use botmesh::raft::Secret;
@@ -15,6 +15,10 @@ use botmesh::remote::RemoteGroup;
 use botmesh::store::RemoteStore;
 use botmesh::types::Prefix;
 use tokio::net::TcpListener;
+
+pub(crate) fn handlers(builder: BotBuilder) -> BotBuilder {
+    builder.on(Route::Any, async |ctx| Ok(ctx.reply(format!("echo: {}", ctx.text())).await?))
+}
 
 #[tokio::main]
 async fn main() -> Result {
@@ -24,11 +28,10 @@ async fn main() -> Result {
 
     let store = RemoteStore::new(group.as_group(), Prefix::new("echo")?);
     let coordination = Coordination::new(store.coordinator(CoordinatorOptions::default()));
-    let bot = Bot::builder()
+    let bot = handlers(Bot::builder())
         .provider(WebhookProvider::new("web"))
         .store(store)
         .coordination(coordination)
-        .on(Route::Any, async |ctx| Ok(ctx.reply(format!("echo: {}", ctx.text())).await?))
         .build()
         .await?;
     let public = TcpListener::bind("127.0.0.1:0").await?;

@@ -89,7 +89,7 @@ async fn book(c: &mut Convo<Booking>) -> Result<Next<At>> {
     c.end()
 }
 
-fn today() -> Result<Date> {
+pub(crate) fn today() -> Result<Date> {
     Ok(Zoned::now().in_tz(ZONE)?.date())
 }
 
@@ -135,7 +135,7 @@ async fn to_a_person(ctx: &mut Ctx) -> Result {
     Ok(ctx.reply("A member of our team will reply here.").await?)
 }
 
-fn restaurant(builder: BotBuilder, staff: Option<ChatKey>) -> BotBuilder {
+pub(crate) fn restaurant(builder: BotBuilder, staff: Option<ChatKey>) -> BotBuilder {
     let has_staff = staff.is_some();
     let (in_staff, to_staff) = (staff.clone(), staff);
     let flow =

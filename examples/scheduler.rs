@@ -4,18 +4,14 @@
 
 use std::time::Duration;
 
-use botmesh::bot::{Bot, Coordination, Job, Missed, Result, Route};
+use botmesh::bot::{Bot, BotBuilder, Coordination, Job, Missed, Result, Route};
 use botmesh::testing::{ManualClock, MemoryCoordinator, MemoryHub, ScriptedProvider};
 use botmesh::types::ChatKey;
 
-async fn replica(hub: &MemoryHub, chat: &ScriptedProvider, name: &'static str) -> Result<Bot> {
-    let team = ChatKey::new("terminal", "team");
+pub(crate) fn jobs(builder: BotBuilder, name: &'static str, team: ChatKey) -> BotBuilder {
     let standup =
         Job::cron("0 9 * * MON-FRI").zone("Asia/Tokyo").id("standup").missed(Missed::Once);
-    let bot = Bot::builder()
-        .provider(chat.clone())
-        .store(hub.store(MemoryHub::default_prefix()))
-        .coordination(Coordination::new(MemoryCoordinator::new(hub, name)))
+    builder
         // A job without an id runs on every replica.
         .every("6h", async move |tick| {
             println!("{name}: alive at {}:00 UTC", tick.due_ms() / 3_600_000 % 24);
@@ -32,6 +28,13 @@ async fn replica(hub: &MemoryHub, chat: &ScriptedProvider, name: &'static str) -
             Ok(())
         })
         .on(Route::Any, async |ctx| Ok(ctx.reply("Noted.").await?))
+}
+
+async fn replica(hub: &MemoryHub, chat: &ScriptedProvider, name: &'static str) -> Result<Bot> {
+    let bot = jobs(Bot::builder(), name, ChatKey::new("terminal", "team"))
+        .provider(chat.clone())
+        .store(hub.store(MemoryHub::default_prefix()))
+        .coordination(Coordination::new(MemoryCoordinator::new(hub, name)))
         .build()
         .await?;
     bot.start().await?;

@@ -71,7 +71,7 @@ async fn survey(at: At, c: &mut Convo<Survey>) -> Result<Next<At>> {
     }
 }
 
-fn flows(bot: BotBuilder) -> BotBuilder {
+pub(crate) fn flows(bot: BotBuilder) -> BotBuilder {
     bot.flow(Flow::new(SURVEY, survey).persistent().cancel_on("cancel", "Cancelled."))
         .on("survey", async |ctx| Ok(ctx.enter(SURVEY, Survey::default()).await?))
         .on(Route::Any, async |ctx| Ok(ctx.reply("Type `survey` to start.").await?))

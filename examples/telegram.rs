@@ -8,6 +8,12 @@ use std::process::ExitCode;
 use botmesh::bot::{BotBuilder, Route};
 use botmesh::provider::telegram::Telegram;
 
+pub(crate) fn handlers(builder: BotBuilder) -> BotBuilder {
+    builder
+        .command("start", async |ctx| Ok(ctx.reply("Say something.").await?))
+        .on(Route::Any, async |ctx| Ok(ctx.reply(format!("You said: {}", ctx.text())).await?))
+}
+
 fn bot(builder: BotBuilder) -> BotBuilder {
     let token =
         std::env::var("TELEGRAM_TOKEN").expect("TELEGRAM_TOKEN must be set to the bot's token");
@@ -15,10 +21,7 @@ fn bot(builder: BotBuilder) -> BotBuilder {
     if let Ok(url) = std::env::var("TELEGRAM_API") {
         telegram = telegram.base_url(url);
     }
-    builder
-        .provider(telegram)
-        .command("start", async |ctx| Ok(ctx.reply("Say something.").await?))
-        .on(Route::Any, async |ctx| Ok(ctx.reply(format!("You said: {}", ctx.text())).await?))
+    handlers(builder).provider(telegram)
 }
 
 fn main() -> ExitCode {

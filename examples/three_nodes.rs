@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use botmesh::bot::{Bot, Convo, Coordination, Flow, FlowId, Next, Result, Route};
+use botmesh::bot::{Bot, BotBuilder, Convo, Coordination, Flow, FlowId, Next, Result, Route};
 use botmesh::coordinator::CoordinatorOptions;
 use botmesh::provider::webhook::WebhookProvider;
 use botmesh::raft::{Node, NodeOptions, Secret, Start};
@@ -36,6 +36,12 @@ async fn hello(at: At, c: &mut Convo<String>) -> Result<Next<At>> {
     }
 }
 
+pub(crate) fn handlers(builder: BotBuilder) -> BotBuilder {
+    builder
+        .flow(Flow::new(HELLO, hello).persistent())
+        .on(Route::Any, async |ctx| Ok(ctx.enter(HELLO, String::new()).await?))
+}
+
 /// A node, the bot that runs on it, and their HTTP listeners.
 struct Replica {
     node: Node,
@@ -61,12 +67,10 @@ impl Replica {
 
         let store = GroupStore::new(node.as_group(), Prefix::new("hello")?);
         let lease = CoordinatorOptions { lease: Duration::from_secs(1), ..Default::default() };
-        let bot = Bot::builder()
+        let bot = handlers(Bot::builder())
             .provider(WebhookProvider::new("web"))
             .store(store.clone())
             .coordination(Coordination::new(store.coordinator(lease)))
-            .flow(Flow::new(HELLO, hello).persistent())
-            .on(Route::Any, async |ctx| Ok(ctx.enter(HELLO, String::new()).await?))
             .build()
             .await?;
         bot.start().await?;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use botmesh::bot::{Bot, Coordination, Result, Route};
+use botmesh::bot::{Bot, BotBuilder, Coordination, Result, Route};
 use botmesh::provider::webchat::{CHANNEL, Webchat};
 use botmesh::testing::{CoordinatorOptions, MemoryHub, MemoryStore};
 use futures_util::{Stream, StreamExt};
@@ -33,15 +33,18 @@ async fn reply(
     }
 }
 
+pub(crate) fn handlers(builder: BotBuilder) -> BotBuilder {
+    builder.on(Route::Any, async |ctx| Ok(ctx.reply(format!("echo: {}", ctx.text())).await?))
+}
+
 #[tokio::main]
 async fn main() -> Result {
     let store = MemoryStore::new(MemoryHub::default_prefix()); // in a cluster, use the node's store
     let coordination = Coordination::new(store.coordinator(CoordinatorOptions::default()));
-    let bot = Bot::builder()
+    let bot = handlers(Bot::builder())
         .provider(Webchat)
         .store(store)
         .coordination(coordination)
-        .on(Route::Any, async |ctx| Ok(ctx.reply(format!("echo: {}", ctx.text())).await?))
         .build()
         .await?;
     bot.start().await?;

@@ -6,12 +6,16 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::routing::post;
-use botmesh::bot::{Bot, Result, Route};
+use botmesh::bot::{Bot, BotBuilder, Result, Route};
 use botmesh::provider::Secret;
 use botmesh::provider::webhook::{Mapping, WebhookProvider};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
+
+pub(crate) fn handlers(builder: BotBuilder) -> BotBuilder {
+    builder.on(Route::Any, async |ctx| Ok(ctx.reply(format!("echo: {}", ctx.text())).await?))
+}
 
 #[tokio::main]
 async fn main() -> Result {
@@ -33,11 +37,7 @@ async fn main() -> Result {
         .signed(secret.clone(), "x-desk-signature")
         .mapping(mapping)
         .reply_url(&reply_url)?;
-    let bot = Bot::builder()
-        .provider(desk)
-        .on(Route::Any, async |ctx| Ok(ctx.reply(format!("echo: {}", ctx.text())).await?))
-        .build()
-        .await?;
+    let bot = handlers(Bot::builder()).provider(desk).build().await?;
     bot.start().await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let webhook = format!("http://{}/webhooks/desk", listener.local_addr()?);

@@ -17,6 +17,10 @@ use botmesh::bot::{BotBuilder, Route};
 use botmesh::provider::Secret;
 use botmesh::provider::meta::Meta;
 
+pub(crate) fn handlers(builder: BotBuilder) -> BotBuilder {
+    builder.on(Route::Any, async |ctx| Ok(ctx.reply(format!("You said: {}", ctx.text())).await?))
+}
+
 fn bot(builder: BotBuilder) -> BotBuilder {
     let secret = Secret::new(variable("META_APP_SECRET"));
     let verify_token = Secret::new(variable("META_VERIFY_TOKEN"));
@@ -25,9 +29,7 @@ fn bot(builder: BotBuilder) -> BotBuilder {
     if let Ok(url) = std::env::var("META_API") {
         whatsapp = whatsapp.base_url(url);
     }
-    builder
-        .provider(whatsapp)
-        .on(Route::Any, async |ctx| Ok(ctx.reply(format!("You said: {}", ctx.text())).await?))
+    handlers(builder).provider(whatsapp)
 }
 
 fn variable(name: &str) -> String {

@@ -12,10 +12,12 @@ use std::process::ExitCode;
 use botmesh::bot::{BotBuilder, Route};
 use botmesh::provider::whatsapp_web::WhatsAppWeb;
 
+pub(crate) fn handlers(builder: BotBuilder) -> BotBuilder {
+    builder.on(Route::Any, async |ctx| Ok(ctx.reply(format!("You said: {}", ctx.text())).await?))
+}
+
 fn bot(builder: BotBuilder) -> BotBuilder {
-    builder
-        .provider(WhatsAppWeb::new("wa"))
-        .on(Route::Any, async |ctx| Ok(ctx.reply(format!("You said: {}", ctx.text())).await?))
+    handlers(builder).provider(WhatsAppWeb::new("wa"))
 }
 
 fn main() -> ExitCode {

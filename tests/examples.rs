@@ -13,6 +13,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use support::{bot_api, discord_api, graph_api, mail, smtp};
 
+#[path = "examples/crashes.rs"]
+mod crashes;
 #[path = "examples/transports.rs"]
 mod transports;
 
