@@ -7,6 +7,7 @@
 # The seed also determines the order of the faults, and a failed run prints it. Faults that need root or
 # libfaketime are listed and left out if the machine lacks them. The nodes are a release build, or
 # with `--debug` the build that the tests use. Writes only to the target directory.
+# Set TEST_PAYMENTS=off to run without the payment workload.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

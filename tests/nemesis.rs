@@ -12,10 +12,12 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod nemesis {
+    pub(crate) mod bank;
     pub(crate) mod gallery;
     pub(crate) mod lives;
     pub(crate) mod load;
     pub(crate) mod overload;
+    pub(crate) mod payments;
     pub(crate) mod plan;
     pub(crate) mod platform;
     pub(crate) mod storage;
@@ -111,6 +113,8 @@ async fn b1_e2_g1_k6_the_group_keeps_its_word_whatever_fails() {
         gallery: nemesis.gallery.clone(),
     };
     let mut load = Load::start(&doors, seed, USERS, PROGRAMS);
+    let payments = nemesis.payments.clone();
+    let payers = payments.as_ref().map(|payments| payments.start(&nemesis.cluster, seed));
     let began = Instant::now();
 
     // Phase 2: one fault after the other. Each kind once at the least.
@@ -123,11 +127,18 @@ async fn b1_e2_g1_k6_the_group_keeps_its_word_whatever_fails() {
         tokio::time::sleep(fault.calm).await;
         let (at, doubled) = (began.elapsed(), load.doubled());
         println!("{at:>8.1?}  {fault:?}");
+        let changes_clocks = matches!(fault.kind, Kind::ClockJump | Kind::ClocksForward);
+        let skewed = payments.as_ref().filter(|_| changes_clocks);
+        skewed.inspect(|payments| payments.set_clock_fault(true));
         nemesis.strike(&fault).await;
         // Users must be answered while a node is still catching up.
         let answered = load.all_are_answered(Instant::now() + ANSWERED_AGAIN);
         let (took, ()) = tokio::join!(nemesis.recover(), answered);
         println!("{:>8.1?}  all serve again after {took:.2?}", began.elapsed());
+        skewed.inspect(|payments| payments.set_clock_fault(false));
+        if let Some(payments) = payments.as_ref().filter(|_| number % 10 == 9) {
+            payments.print_progress();
+        }
         // No process died, so nothing was in doubt.
         let strict = fault.kind == Kind::PlatformFails;
         assert!(!strict || load.doubled() == doubled, "what the platform refused came twice");
@@ -137,6 +148,10 @@ async fn b1_e2_g1_k6_the_group_keeps_its_word_whatever_fails() {
     let took = began.elapsed();
 
     // Phase 3: all come to an end of what they do, and what they saw was right.
+    if let Some(payments) = &payments {
+        payments.stop();
+        payments.print_progress();
+    }
     let mut seen = load.stop().await;
     for mut chat in std::mem::take(&mut nemesis.chats) {
         seen.violations.extend(chat.faults().await);
@@ -162,6 +177,13 @@ async fn b1_e2_g1_k6_the_group_keeps_its_word_whatever_fails() {
     assert!(seen.unknown > 0 || counts.settled_by_retry.load(Relaxed) > 0, "coverage: no doubt");
     assert!(seen.messages >= 100 && seen.histories >= 10, "coverage: {seen:?}");
     assert!(nemesis.gallery.is_none() || seen.files >= 20, "coverage: {} files", seen.files);
+    println!("PASSED: every check except those of the payments");
+
+    // Phase 5: the payments come last, so that a violation there does not hide the other results.
+    match payments.zip(payers) {
+        Some((payments, payers)) => payments.judge(payers).await,
+        None => eprintln!("SKIPPED payments: TEST_PAYMENTS is off, or the bot is not `poisonous`"),
+    }
 }
 
 #[test]

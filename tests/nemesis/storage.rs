@@ -92,6 +92,10 @@ impl Nemesis {
         // The source cluster still runs, which `restore` rejects by default.
         let restore = ["restore", text(&backup), "--force", "--name", "n1", "--dir", text(dir)];
         run(&[&restore[..], &["--advertise", &address]].concat()).await.unwrap();
+        let payments = self.payments.as_ref().map(|payments| (payments, payments.next_restore()));
+        if let Some((payments, name)) = &payments {
+            restored.nodes[0].env.extend(payments.env(name));
+        }
         restored.restart(0).await;
 
         let (http, bases) = (client(), [restored.nodes[0].public_base()]);
@@ -109,6 +113,9 @@ impl Nemesis {
             demo.answer_to(0, "restored", chat, READY_AGAIN).await;
             said.push(Said { id: "restored".to_owned(), answer: "echo: hi".to_owned() });
             assert_eq!(faults(&said, &demo.replies(0, chat).await), [], "{chat}, restored");
+        }
+        if let Some((payments, name)) = &payments {
+            payments.pay_on_restored(&restored, name).await;
         }
     }
 

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::gallery::Gallery;
 use super::lives::FAKETIME;
+use super::payments::Payments;
 use super::plan::{ALL, Fault, Kind};
 use super::platform;
 use support::bot_api::BotApi;
@@ -52,6 +53,8 @@ pub(crate) struct Nemesis {
     pub(crate) platform: Option<BotApi>,
     /// The files that the bot has sent, if the nodes' program can send any.
     pub(crate) gallery: Option<Gallery>,
+    /// The payment workload, if it is on and the nodes' program has the flow.
+    pub(crate) payments: Option<Payments>,
     demo: Demo,
     /// Messages so far whose handling ended processes.
     poisoned: usize,
@@ -78,9 +81,10 @@ impl Nemesis {
                 impossible.push((kind, format!("{FAKETIME} is not installed")));
             }
         }
-        let mut platform = None;
+        let (mut platform, mut payments) = (None, None);
         if is_poisonous() {
             platform = Some(BotApi::start().await);
+            payments = Payments::unless_switched_off().await;
         } else {
             for kind in [Kind::Poison, Kind::StopAll, Kind::PlatformFails, Kind::CorruptFiles] {
                 impossible.push((kind, "TEST_BOTMESH_BINARY is not `poisonous`".to_owned()));
@@ -98,6 +102,7 @@ impl Nemesis {
             for node in &mut cluster.nodes {
                 node.env.push(("BOTMESH_CONFIG".to_owned(), file.display().to_string()));
                 node.env.push(("NOTES".to_owned(), notes.display().to_string()));
+                node.env.extend(payments.iter().flat_map(|payments| payments.env("main")));
                 // Snapshots and what follows from them come about every two minutes.
                 node.env.push(("BOTMESH_SNAPSHOT_EVERY".to_owned(), "3000".to_owned()));
             }
@@ -119,6 +124,7 @@ impl Nemesis {
             chats: Vec::new(),
             platform,
             gallery,
+            payments,
             demo,
             poisoned: 0,
             disk,

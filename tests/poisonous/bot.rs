@@ -5,6 +5,8 @@
 //! just before is interrupted without being to blame. In the file `NOTES` it notes `begins ID`, and `ID` when
 //! it is done. `cast` begins a broadcast to a thousand chats. `/show PATH …` says those pictures, each with its number.
 
+mod payments;
+
 use std::fs::File;
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -49,6 +51,7 @@ async fn show(ctx: &mut Ctx) -> Result {
 }
 
 fn flows(bot: BotBuilder) -> BotBuilder {
+    let bot = payments::flows(bot);
     demo::flows(bot.on("poison", poison).on("slow", slow).on("cast", cast).command("show", show))
 }
 
