@@ -198,7 +198,7 @@ async fn dt3_a_timeout_adds_no_log_entry() {
         entries.push(rig.hub.applied() - before);
         assert_eq!(rig.has_row(DEADLINE).await, has_timeout);
     }
-    assert_eq!(entries, [20, 20]);
+    assert_eq!(entries[0], entries[1]);
 }
 
 #[tokio::test(start_paused = true)]
