@@ -169,6 +169,50 @@ async fn dc1_a_step_that_a_timer_resumed_repeats_no_call() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn dc1_a_step_that_a_signal_resumed_repeats_no_call_and_no_update() {
+    let world = World::new();
+    let make = |bot, bank: Bank| {
+        let flow = Flow::new(ORDER, async move |_: At, c: &mut Convo<()>| {
+            c.say("Waiting.").await?;
+            let amount: u32 = c.wait_for("approved").await?;
+            let paid = c.once("charge", async |call| bank.charge(call.key()).await);
+            let paid = paid.about(&amount).await?;
+            c.shared::<u32>("total")?.update(|total| *total += amount).await?;
+            bank.may_fail().await?;
+            c.ask(format!("Paid {paid}")).await?;
+            let total = c.shared::<u32>("total")?.get().await?;
+            c.say(format!("Total {total}")).await?;
+            c.end()
+        });
+        with(bot, flow.persistent())
+    };
+    let a = world.start(make).await;
+    a.ann.says("go").await.hears("Waiting.").await;
+    world.bank.stall_once();
+    a.bot.handle().signal(a.ann.chat(), "approved", 20).await.unwrap();
+    world.bank.stalled().await;
+    let b = world.start(make).await;
+    a.coordinator.crash();
+    b.ann.hears("Paid 1").await;
+    world.start(make).await.ann.says("thanks").await.hears("Total 20").await;
+    assert_eq!(world.bank.counts(), (1, 1));
+    assert!(!world.has_records().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn dc2_going_back_to_a_step_makes_its_calls_again() {
+    let world = World::new();
+    let make = |bot, bank| with(bot, flow(bank).persistent().back_on("back"));
+    let (a, b) = (world.start(make).await, world.start(make).await);
+    a.ann.says("order").await.hears("Seat 1?").await;
+    a.ann.says("2").await.hears("2 at seat 1").await.hears("Paid 2").await;
+    a.ann.says("back").await.hears("Seat 3?").await;
+    b.ann.says("2").await.hears("2 at seat 3").await.hears("Paid 4").await;
+    a.ann.says("back").await.hears("Seat 5?").await;
+    assert_eq!(world.bank.counts(), (5, 5));
+}
+
+#[tokio::test(start_paused = true)]
 async fn dc4_a_call_that_a_deployment_removed_is_reported_when_its_step_ends() {
     let world = World::new();
     let without = |bot, _| {
