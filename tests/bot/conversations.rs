@@ -53,7 +53,7 @@ fn forgetting(bot: BotBuilder) -> BotBuilder {
 
 #[tokio::test]
 async fn c1_parked_on_a_later_question_the_step_runs_again_from_its_start() {
-    let mut bots = Bots::new();
+    let mut bots = Bots::before_upgrade();
     let a = bots.start(talking).await;
     let b = bots.start(talking).await;
     let ann = a.provider.user("ann");

@@ -116,7 +116,7 @@ async fn c11_a_waits_timeout_restarts_with_the_code_that_runs_again() {
         bot.flow(Flow::new(BOTH, both).persistent())
             .on("go", async |ctx| Ok(ctx.enter(BOTH, ()).await?))
     };
-    let mut bots = Bots::new();
+    let mut bots = Bots::before_upgrade();
     let a = bots.start(make).await;
     let b = bots.start(make).await;
     a.provider.user("ann").says("go").await.hears("Name?").await;
@@ -220,7 +220,7 @@ async fn b5_a_sleep_as_long_as_settle_is_refused_and_a_shorter_one_sleeps() {
         }
         c.end()
     };
-    let mut bots = Bots::new();
+    let mut bots = Bots::before_upgrade();
     let make = |bot: BotBuilder| {
         bot.flow(Flow::new(NAP, nap).persistent())
             .on("long", async |ctx| Ok(ctx.enter(NAP, 5).await?))

@@ -377,7 +377,7 @@ async fn c9_after_a_wait_whose_end_was_cut_what_is_said_to_the_answer_is_heard()
         bot.flow(Flow::new(CITY, city).persistent())
             .on("go", async |ctx| Ok(ctx.enter(CITY, ()).await?))
     };
-    let mut bots = Bots::new();
+    let mut bots = Bots::before_upgrade();
     let a = bots.start(&make).await;
     let b = bots.start(&make).await;
     let ann = b.provider.user("ann");

@@ -128,7 +128,7 @@ async fn q5_a_conversation_is_not_taken_for_outdated_after_a_turn_that_wrote_not
 
 #[tokio::test]
 async fn r5_a_chat_that_speaks_after_a_long_silence_is_reviewed_soon_again() {
-    let mut bots = Bots::new();
+    let mut bots = Bots::before_upgrade();
     let (a, b) = (bots.start(flows).await, bots.start(flows).await);
     let user = a.provider.user("ann");
     user.says("two").await.hears("title?").await;
@@ -142,7 +142,7 @@ async fn r5_a_chat_that_speaks_after_a_long_silence_is_reviewed_soon_again() {
 
 #[tokio::test]
 async fn r5_only_what_a_checkpoint_holds_whole_is_unloaded() {
-    let mut bots = Bots::new();
+    let mut bots = Bots::before_upgrade();
     let a = bots.start(|bot| flows(bot).unload_after(3 * MINUTE)).await;
     let users =
         ["talk", "kept", "shared", "hasty", "two"].map(|kind| (a.provider.user(kind), kind));

@@ -198,7 +198,7 @@ async fn c8_what_hooks_made_of_the_answer_travels_and_they_do_not_run_again() {
 #[tokio::test]
 async fn c8_what_hooks_made_of_the_answer_is_made_again_where_it_was_too_large_to_keep() {
     let long = Long::new();
-    let mut bots = Bots::new();
+    let mut bots = Bots::before_upgrade();
     let how = set(Durability::On, 0);
     let a = bots.start_with(|bot| long.hooked(bot), &how).await;
     let b = bots.start_with(|bot| long.hooked(bot), &how).await;
@@ -250,7 +250,7 @@ async fn c9_a_later_answer_that_no_checkpoint_holds_comes_again_and_the_step_res
         bot.flow(Flow::new(BOTH, both).persistent())
             .on("go", async |ctx| Ok(ctx.enter(BOTH, ()).await?))
     };
-    let mut bots = Bots::new();
+    let mut bots = Bots::before_upgrade();
     let a = bots.start(&make).await;
     let b = bots.start(&make).await;
     let mut events = b.bot.events();

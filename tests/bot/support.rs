@@ -35,6 +35,12 @@ impl Bots {
         Self::with(ScriptedProvider::new("x"))
     }
 
+    /// Replicas on a hub without durable steps, where later answers and timers exist only in memory.
+    pub fn before_upgrade() -> Self {
+        let bots = Self::new();
+        Self { hub: MemoryHub::before_upgrade(bots.clock.clone()), ..bots }
+    }
+
     /// Replicas of whose provider only one may be connected.
     pub fn exclusive() -> Self {
         Self::with(ScriptedProvider::exclusive("x"))

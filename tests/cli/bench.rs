@@ -275,7 +275,7 @@ async fn l6_a_group_with_chats_is_measured_as_it_is_copied_restarted_and_joined(
 #[tokio::test(flavor = "multi_thread")]
 async fn r5_conversations_are_counted_in_memory_unless_they_are_unloaded() {
     let _arena = Arena::enter().await;
-    for (unloading, kept) in [(&[][..], 300.0), (&["--unload-after", "1s"][..], 0.0)] {
+    for (unloading, kept) in [(&[][..], 300.0), (&["--unload-after", "1s", "--timers"][..], 0.0)] {
         let size = ["size", "--chats", "300", "--seconds", "1", "--conversations"];
         let made = Made::make("r5_conversations", &[&size[..], unloading].concat()).unwrap();
         made.is_well(1);

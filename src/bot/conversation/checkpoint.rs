@@ -291,7 +291,8 @@ impl Checkpoint {
     /// they do not run again for it (guarantee C8). `None` where they have to.
     pub(crate) fn hooked(&self, ticket: TicketId) -> Option<Option<&Message>> {
         let answer = self.answer.as_ref();
-        let mine = self.ticket == Some(ticket) && !answer.is_some_and(|kept| kept.unkept);
+        let is_lost = answer.is_some_and(|kept| kept.unkept) && !self.is_replayable();
+        let mine = self.ticket == Some(ticket) && !is_lost;
         mine.then(|| answer.and_then(|kept| kept.message.as_ref()))
     }
 }
