@@ -117,9 +117,12 @@ async fn du1_an_old_learner_delays_durable_steps_and_a_running_bot_needs_no_rest
     }
     assert!(!store.supports(Feature::DurableSteps));
 
-    // Both nodes restart on new ports, so the learner needs the leader's new address.
+    // Both nodes restart on new ports, so the learner must store the leader's new address first.
+    let has_moved = || n2.node.status().nodes.iter().any(|node| node.address == n1.address);
+    until("the leader's new address", has_moved).await;
+    n2.node.barrier(n2.node.clock().now() + PATIENCE).await.unwrap();
     n2.stop().await;
-    let n2 = Embedded::start(root.path(), "n2", Start::Join(vec![n1.address.clone()]), LEVEL).await;
+    let n2 = Embedded::start(root.path(), "n2", Start::Member, LEVEL).await;
     until("protocol version 10", || n1.node.command_level() == LEVEL).await;
     until("durable steps", || store.supports(Feature::DurableSteps)).await;
     assert_eq!(bot.incarnation(), Some(session));
