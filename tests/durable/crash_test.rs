@@ -8,7 +8,7 @@ use botmesh::bot::{Convo, Flow, FlowId, Result, Route};
 use botmesh::testing::{Calls, CrashTest};
 
 const FLOW: FlowId<u32> = FlowId::new("flow");
-const DAY: Duration = Duration::from_secs(86_400);
+const SLEEP: Duration = Duration::from_secs(120);
 
 fn assert_fails(test: &CrashTest, parts: &[&str]) {
     let failure = test.try_run().unwrap_err().to_string();
@@ -35,7 +35,7 @@ async fn order(c: &mut Convo<u32>, calls: Calls) -> Result {
         Ok(())
     });
     fax.at_most_once().await?;
-    c.sleep(DAY).await?;
+    c.sleep(SLEEP).await?;
     Ok(c.say(format!("{item}, {spent}, {note:?}, {code}")).await?)
 }
 
@@ -52,7 +52,7 @@ fn dk1_a_flow_with_calls_answers_timers_and_signals_passes() {
             true => test.signal("ann", "approved", 5).advance(Duration::from_secs(60)),
             false => test.advance(Duration::from_secs(60)).signal("ann", "approved", 5),
         };
-        let report = test.advance(DAY).run();
+        let report = test.advance(SLEEP).run();
         assert_eq!(report.replies, ["What?", "How much?", "Sure?", "A note?", "tea, 0, None, 5"]);
         assert_eq!(report.calls, ["charge 7", "fax"]);
         assert!(report.commits >= 15, "{report:?}");

@@ -111,14 +111,15 @@ impl World {
         if let Action::Advance(time) = action {
             sleep(*time).await;
         }
+        let input = action.input(id, &first.platform)?;
         tokio::select! {
             biased;
             // Like a platform, the script retries a request that got no response.
             () = first.process.crashed.cancelled() => {
                 second.bot.started().await;
-                action.send(id, &second.platform, &second.bot).await?;
+                input.send(&second.bot).await?;
             }
-            sent = action.send(id, &first.platform, &first.bot) => sent?,
+            sent = input.send(&first.bot) => sent?,
         }
         self.settle().await?;
         let store = self.hub.store(MemoryHub::default_prefix());

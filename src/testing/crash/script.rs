@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::bot::Bot;
 use crate::provider::scripted::ScriptedProvider;
-use crate::types::Message;
+use crate::types::{ChatKey, Message};
 
 #[derive(Debug)]
 pub(super) enum Action {
@@ -28,30 +28,49 @@ impl fmt::Display for Action {
     }
 }
 
+/// What an action sends to the bot. Sending it again has no effect.
+pub(super) enum Input<'a> {
+    Message(Box<Message>),
+    Signal { key: &'a str, chat: ChatKey, name: &'a str, value: &'a Value },
+    Nothing,
+}
+
 impl Action {
-    /// Sends this action's message or signal to a replica. Sending it again with the same `id` has no effect.
-    pub(super) async fn send(
-        &self,
-        id: &str,
+    pub(super) fn input<'a>(
+        &'a self,
+        id: &'a str,
         platform: &ScriptedProvider,
-        bot: &Bot,
-    ) -> Result<(), String> {
-        let message = match self {
+    ) -> Result<Input<'a>, String> {
+        let chat = |user: &str| platform.user(user).chat().clone();
+        Ok(match self {
             Self::Says { user, text } => {
-                Message::text(id, platform.user(user).chat().clone(), text.as_str())
+                Input::Message(Box::new(Message::text(id, chat(user), text.as_str())))
             }
             Self::Taps { user, title } => {
                 let user = platform.user(user);
                 let last = user.heard().pop().ok_or("the user has received no reply")?;
-                Message { id: id.to_owned(), ..user.tap(&last, title)? }
+                Input::Message(Box::new(Message { id: id.to_owned(), ..user.tap(&last, title)? }))
             }
             Self::Signal { user, name, value } => {
-                let (user, handle) = (platform.user(user), bot.handle());
-                let sent = handle.signal(user.chat(), name, value.clone()).key(id).await;
-                return sent.map_err(|error| error.to_string());
+                Input::Signal { key: id, chat: chat(user), name, value }
             }
-            Self::Advance(_) => return Ok(()),
-        };
-        bot.link().deliver(vec![message]).await.map(drop).map_err(|error| error.to_string())
+            Self::Advance(_) => Input::Nothing,
+        })
+    }
+}
+
+impl Input<'_> {
+    pub(super) async fn send(&self, bot: &Bot) -> Result<(), String> {
+        match self {
+            Self::Message(message) => {
+                let delivered = bot.link().deliver(vec![Message::clone(message)]).await;
+                delivered.map(drop).map_err(|error| error.to_string())
+            }
+            Self::Signal { key, chat, name, value } => {
+                let sent = bot.handle().signal(chat, *name, value).key(*key).await;
+                sent.map_err(|error| error.to_string())
+            }
+            Self::Nothing => Ok(()),
+        }
     }
 }
