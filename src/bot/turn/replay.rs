@@ -5,7 +5,7 @@ use crate::bot::context::Ctx;
 use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::code::StartPoint;
 use crate::bot::conversation::core::Replay;
-use crate::bot::conversation::log::{Mark, OUTCOME_BYTES_MAX, OUTCOMES_MAX, Outcome};
+use crate::bot::conversation::log::{Mark, OUTCOME_BYTES_MAX, OUTCOMES_MAX, Outcome, Signal};
 use crate::bot::conversation::recorder::Goal;
 use crate::bot::error::{RuntimeError, SignalError};
 use crate::bot::events::{Event, HandoverOutcome};
@@ -45,9 +45,11 @@ impl TurnRun {
         let count = dropped.iter().filter(|outcome| outcome.is_answer()).count();
         // A signal after a dropped answer may approve that answer, and must not approve the next one.
         let first_answer = dropped.iter().position(Outcome::is_answer).unwrap_or(dropped.len());
-        for signal in dropped.split_off(first_answer).into_iter().filter_map(Outcome::into_signal) {
-            let why = "it followed an answer that was dropped; send it again".to_owned();
-            self.scope.discard_signal(SignalError::Invalid { name: signal.name, why });
+        let received = dropped.split_off(first_answer).into_iter().filter_map(Outcome::into_signal);
+        let pending = if count > 0 { std::mem::take(&mut log.signals) } else { Vec::new() };
+        for Signal { id, name, .. } in received.chain(pending) {
+            let why = "it may refer to an answer that was dropped; send it again".to_owned();
+            self.scope.signal_taken(&id, Some(SignalError::Invalid { name, why }));
         }
         log.signals.splice(0..0, dropped.into_iter().filter_map(Outcome::into_signal));
         self.handover(flow, HandoverOutcome::Restarted);

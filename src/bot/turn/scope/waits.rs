@@ -37,7 +37,7 @@ impl Scope {
         }
     }
 
-    pub(super) fn signal_taken(&self, id: &str, error: Option<SignalError>) {
+    pub(crate) fn signal_taken(&self, id: &str, error: Option<SignalError>) {
         self.waits.lock().signals.retain(|(pending, _)| pending != id);
         if let Some(error) = error {
             self.discard_signal(error);
