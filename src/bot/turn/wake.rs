@@ -60,7 +60,13 @@ impl TurnRun {
 
     /// Returns `true` if an earlier attempt at this message has resumed the step. A retried dead letter counts too.
     fn was_woken_by_this(&self, stored: &Checkpoint) -> bool {
-        stored.log.as_ref().and_then(|log| log.cause.as_ref()) == Some(&self.scope.message().id)
+        match stored.log.as_ref().and_then(|log| log.cause.as_ref()) {
+            Some(cause) => *cause == self.scope.message().id,
+            // The step may have switched to a forwarded flow, which has no log.
+            None => {
+                self.is_its(stored) || stored.ticket.is_some_and(|t| self.scope.retried == Some(t))
+            }
+        }
     }
 
     async fn continue_stored(&self, stored: Checkpoint, ctx: &mut Ctx) -> End {
