@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::bot::conversation::checkpoint::{self, Checkpoint};
-use crate::bot::conversation::log::{Awaited, SIGNAL_BYTES_MAX, SIGNALS_MAX};
+use crate::bot::conversation::log::{Awaited, SIGNAL_BYTES_MAX, SIGNAL_ID_PREFIX, SIGNALS_MAX};
 use crate::bot::conversation::waiting::check_signal_name;
 use crate::bot::delivery::record::{self, SentSignal};
 use crate::bot::error::SignalError;
@@ -116,7 +116,7 @@ impl SendSignal {
             }
         };
         let sent = SentSignal { flow: stored.flow, conversation: stored.conversation, name, value };
-        let id = format!("signal-{}", crate::env::uuid());
+        let id = format!("{SIGNAL_ID_PREFIX}{}", crate::env::uuid());
         let admit = record::admit(&record::signal(id, self.chat.clone(), &sent));
         let admit = admit.map_err(|error| self.invalid(error.to_string()))?;
         let (expect, ttl_ms) = (Expect::Absent, Some(KEY_TTL_MS));

@@ -17,6 +17,8 @@ pub(crate) const OUTCOME_BYTES_MAX: usize = 128 * 1024;
 pub(crate) const SIGNALS_MAX: usize = 16;
 /// The size of one signal's value, as JSON.
 pub(crate) const SIGNAL_BYTES_MAX: usize = 16 * 1024;
+/// The start of the id of a signal's journaled message.
+pub(crate) const SIGNAL_ID_PREFIX: &str = "signal-";
 
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -40,6 +42,9 @@ pub(crate) struct Log {
     /// In the middle of a step: the id of the deadline or signal message that resumed the conversation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cause: Option<String>,
+    /// The ids of the signals that a step had received when they became dead letters. A retry must not deliver them again.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) received: Vec<String>,
     /// The outcomes exceeded a limit and are not stored.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) overflowed: bool,
@@ -53,7 +58,18 @@ impl Log {
 
     /// Returns the part of the log that outlasts a visit.
     pub(crate) fn for_new_visit(self) -> Self {
-        Self { signals: self.signals, lang: self.lang, ..Self::default() }
+        Self { signals: self.signals, lang: self.lang, received: self.received, ..Self::default() }
+    }
+
+    /// Notes that the message `id` is being handled. If another signal is the `cause`, that one is a dead letter.
+    pub(crate) fn note_message(&mut self, id: &str) {
+        if let Some(cause) = &self.cause
+            && cause != id
+            && cause.starts_with(SIGNAL_ID_PREFIX)
+            && !self.received.contains(cause)
+        {
+            self.received.push(cause.clone());
+        }
     }
 
     /// Undoes the last answer and all outcomes after it, and returns its question.

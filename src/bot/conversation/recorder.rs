@@ -254,7 +254,8 @@ impl Recorder {
             self.overflow();
         }
         let is_plain = |wait: &OpenWait| wait.awaited.is_question() && wait.timeouts.is_none();
-        let is_empty = self.log.outcomes.is_empty() && self.log.signals.is_empty();
+        let Log { outcomes, signals, received, .. } = &self.log;
+        let is_empty = outcomes.is_empty() && signals.is_empty() && received.is_empty();
         if is_empty && !self.log.overflowed && cause.is_none() && wait.as_ref().is_none_or(is_plain)
         {
             return None;
@@ -264,6 +265,10 @@ impl Recorder {
             log.outcomes.truncate(without_last_pause(&log.outcomes).len());
         }
         Some(log)
+    }
+
+    pub(crate) fn received(&self) -> &[String] {
+        &self.log.received
     }
 
     pub(crate) fn signals(&mut self) -> &mut Vec<Signal> {

@@ -68,7 +68,8 @@ impl TurnRun {
     /// The conversation at the step before, as that was entered.
     fn gone_back(&self, live: &Live) -> Option<Box<Live>> {
         let (to, trail) = live.core.back()?;
-        let log = Log { signals: live.core.with_signals(|all| all.clone()), ..Log::default() };
+        let (signals, received) = (live.core.with_signals(|all| all.clone()), live.core.received());
+        let log = Log { signals, received, ..Log::default() };
         let fresh = Fresh { trail, log, ..Fresh::new(&live.core.id, live.core.step().1) };
         let from = StartPoint::Checkpoint { step: to.step, state: to.state, same: true };
         let mut before = self.live(&live.flow, fresh, None, from, live.initial.clone()).ok()?;

@@ -231,7 +231,10 @@ impl TurnRun {
         }
         Ok(match row.map(|row| Checkpoint::decode(&row.value)) {
             None => OpenConversation::Nothing,
-            Some(Ok(checkpoint)) => {
+            Some(Ok(mut checkpoint)) => {
+                if let Some(log) = &mut checkpoint.log {
+                    log.note_message(&self.scope.message().id);
+                }
                 // A checkpoint in the middle of a step does not show the deadline of the wait before it.
                 let has_deadline = checkpoint.deadline_ms().is_some() || checkpoint.waits.is_none();
                 let pending = checkpoint.log.as_ref().map_or(&[][..], |log| &log.signals);

@@ -65,6 +65,16 @@ impl OpenConversation {
         }
     }
 
+    /// Returns `true` if the conversation received the signal `id` before that became a dead letter.
+    pub(crate) fn has_received(&self, id: &str) -> bool {
+        let is_among = |ids: &[String]| ids.iter().any(|received| received == id);
+        match self {
+            Self::Memory(live) => is_among(&live.core.received()),
+            Self::Stored(stored) => stored.log.as_ref().is_some_and(|log| is_among(&log.received)),
+            Self::Nothing | Self::Garbage(_) => false,
+        }
+    }
+
     pub(crate) fn into_live(self) -> Option<Box<Live>> {
         match self {
             Self::Memory(live) => Some(live),

@@ -39,6 +39,9 @@ impl TurnRun {
             (OpenConversation::Stored(stored), _) if self.was_woken_by_this(&stored) => {
                 self.continue_stored(*stored, &mut ctx).await
             }
+            (found, _) if found.has_received(&self.scope.message().id) => {
+                End::Stopped(found.into_live())
+            }
             (found, Ok((is_handed_off, is_paused))) => {
                 self.deliver_signal(found, is_handed_off || is_paused, &mut ctx).await
             }

@@ -282,6 +282,11 @@ impl Core {
         self.inner.lock().recorder.take_matched()
     }
 
+    /// Returns the ids of the received signals that are dead letters.
+    pub(crate) fn received(&self) -> Vec<String> {
+        self.inner.lock().recorder.received().to_vec()
+    }
+
     /// Gives access to the signals that no wait has received yet.
     pub(crate) fn with_signals<T>(&self, access: impl FnOnce(&mut Vec<Signal>) -> T) -> T {
         access(self.inner.lock().recorder.signals())
