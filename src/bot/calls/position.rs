@@ -23,8 +23,10 @@ struct Inner {
     mark: Mark,
     is_resumed: bool,
     has_run: bool,
-    /// The message that ended this visit's last wait.
+    /// The answer to this visit's last question.
     answer: Option<Arc<Message>>,
+    /// The id of the latest signal that was received after that question.
+    signal: Option<Box<str>>,
     /// Created by the visit's first call or update.
     tally: Option<Arc<Mutex<Tally>>>,
 }
@@ -53,9 +55,15 @@ impl Position {
         self.0.lock().mark.conversation = None;
     }
 
-    /// Records that a wait ended, with or without a message.
+    /// Records that a question ended, with or without an answer.
     pub(crate) fn answered(&self, answer: Option<Arc<Message>>) {
-        self.0.lock().answer = answer;
+        let mut inner = self.0.lock();
+        (inner.answer, inner.signal) = (answer, None);
+    }
+
+    /// Records that the step received the signal `id`.
+    pub(crate) fn signaled(&self, id: &str) {
+        self.0.lock().signal = Some(id.into());
     }
 
     pub(crate) fn mark(&self) -> Mark {
@@ -81,7 +89,8 @@ impl Position {
     pub(crate) fn run(&self, host: Arc<dyn Host>, id: &str, step: &str) -> Run {
         let (owner, is_recorded) = (self.owner(id, step), host.repeats_steps());
         let mut inner = self.0.lock();
-        let answer = inner.answer.as_ref().map(|answer| digest(&answer.id));
+        let answer = inner.answer.as_ref().map(|answer| answer.id.as_str());
+        let answer = inner.signal.as_deref().or(answer).map(digest);
         let tally = inner.tally.get_or_insert_default().clone();
         Run { host, is_recorded, owner, tally, answer, is_resumed: inner.is_resumed }
     }

@@ -34,7 +34,7 @@ pub(crate) struct Run {
     pub(crate) is_recorded: bool,
     pub(crate) owner: Owner,
     pub(crate) tally: Arc<Mutex<Tally>>,
-    /// The digest of the id of the step's latest answer.
+    /// The digest of the id of the step's latest answer or signal.
     pub(crate) answer: Option<String>,
     /// The step continues a visit that an earlier message may have worked on.
     pub(crate) is_resumed: bool,

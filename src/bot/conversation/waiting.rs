@@ -166,7 +166,10 @@ async fn receive<T: DeserializeOwned>(
     let awaited = Awaited::Signal(name.clone());
     if let Some(ending) = core.recall(&awaited, false).await {
         let value = match &ending {
-            Ending::Signal(signal) => T::deserialize(&signal.value).ok().map(Some),
+            Ending::Signal(signal) => {
+                core.calls.signaled(&signal.id);
+                T::deserialize(&signal.value).ok().map(Some)
+            }
             Ending::Elapsed if within.is_some() => Some(None),
             _ => None,
         };
@@ -198,6 +201,7 @@ fn take_signal<T: DeserializeOwned>(core: &Core, name: &str) -> Option<(T, Signa
         match T::deserialize(&signal.value) {
             Ok(value) => {
                 scope.signal_taken(&signal.id, None);
+                core.calls.signaled(&signal.id);
                 return Some((value, signal));
             }
             Err(error) => {
