@@ -227,6 +227,9 @@ impl<S: State> Flow<S> {
     /// [`SignalError::WrongType`].
     ///
     /// Without a declaration, the value is checked only when a step [waits](Convo::wait_for) for it.
+    ///
+    /// A flow that declares a signal is stored before its first step runs, which costs one commit.
+    /// It can therefore receive a signal that its first call causes.
     #[must_use]
     pub fn signal<T: DeserializeOwned>(mut self, name: &'static str) -> Self {
         let check: SignalCheck = |name, value| {

@@ -166,8 +166,11 @@ impl TurnRun {
     async fn drive(&self, run: &mut Run, given: Vec<Given>) -> (Driven<Ended>, Vec<Given>) {
         let core = run.live.core.clone();
         core.lend(self.scope.clone(), given);
+        // A signal needs a stored conversation, and the step's first call can already cause one.
+        let expects_signals =
+            run.live.row.is_none() && !run.live.flow.plan.signals.is_empty() && core.is_logged();
         // With durability the message that enters a flow is its first checkpoint: it comes again.
-        if self.scope.journaled().is_none()
+        if (self.scope.journaled().is_none() || expects_signals)
             && core.midway().is_some()
             && let Err(reason) = run.progress.enter().await
         {
