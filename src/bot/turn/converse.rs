@@ -181,6 +181,8 @@ impl TurnRun {
         let running = run.live.running.as_mut();
         let driven = drive(&self.runtime, &self.scope, running, waits, early).await;
         let left = core.take_back();
+        // A recorded call may have waited for the upgrade, and its record lasts only if the step can be replayed.
+        core.log_if(|| self.runtime.has_durable_steps());
         run.live.stored = *run.progress.stored.lock();
         (driven, left)
     }
