@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::bot::conversation::checkpoint::{self, Checkpoint};
 use crate::bot::conversation::log::{Awaited, SIGNAL_BYTES_MAX, SIGNAL_ID_PREFIX, SIGNALS_MAX};
+use crate::bot::conversation::position::first_id;
 use crate::bot::conversation::waiting::check_signal_name;
 use crate::bot::delivery::record::{self, SentSignal};
 use crate::bot::error::SignalError;
@@ -166,7 +167,8 @@ impl SendSignal {
     async fn recipient(&self, value: &Value) -> Result<Checkpoint, SignalError> {
         let (row, name) = (self.read(&checkpoint::row(&self.chat)).await?, self.name.clone());
         let stored = row.and_then(|row| Checkpoint::decode(&row.value).ok()).filter(|stored| {
-            let is_meant = self.conversation.as_ref().is_none_or(|id| *id == stored.conversation);
+            let is_meant =
+                self.conversation.as_deref().is_none_or(|id| id == first_id(&stored.conversation));
             is_meant && stored.stub.is_none() && !stored.ephemeral
         });
         let Some(stored) = stored else {

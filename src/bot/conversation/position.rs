@@ -62,6 +62,12 @@ impl StepPosition {
     }
 }
 
+/// Returns the id that a conversation had before the message that began it was retried as a dead letter.
+pub(crate) fn first_id(conversation: &str) -> &str {
+    let retried = conversation.rsplit_once('~').filter(|(_, ticket)| ticket.parse::<u64>().is_ok());
+    retried.map_or(conversation, |(first, _)| first)
+}
+
 /// Returns `true` if `reply` is the id of this send of a step's visit, or of one of its parts. The
 /// chat's key at the start of the id is ignored, because it may have changed.
 pub(crate) fn is_part_of_send(

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use super::convo::Convo;
 use super::core::Core;
 use super::log::{Awaited, Ending, Outcome, Signal};
+use super::position::first_id;
 use crate::bot::error::{ConvoError, SignalError};
 
 /// A shorter sleep holds the chat's turn, so that a typing indicator stays on and early answers wait in the queue.
@@ -78,12 +79,12 @@ impl<S> Convo<S> {
         WaitFor { core: self.core().clone(), name: name.into(), borrow: PhantomData }
     }
 
-    /// Returns the id of this conversation, which is the same on every replica.
+    /// Returns the id of this conversation, which is the same on every replica and every attempt.
     ///
     /// Pass it to [`SendSignal::conversation`](crate::bot::SendSignal::conversation), so that a
     /// late signal cannot reach a later conversation in the same chat.
     pub fn conversation_id(&self) -> &str {
-        &self.core().id
+        first_id(&self.core().id)
     }
 }
 

@@ -17,6 +17,7 @@ use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::convo::Convo;
 use crate::bot::conversation::core::Core;
 use crate::bot::conversation::flow_id::State;
+use crate::bot::conversation::position::first_id;
 use crate::bot::error::{BoxError, ConvoError};
 use crate::bot::events::Event;
 use crate::bot::services::live_chats::Live;
@@ -138,10 +139,8 @@ impl TurnRun {
 
     /// Gives a conversation that a retried dead letter begins the records and keys of the earlier attempts.
     pub(crate) fn begin_calls(&self, core: &Core) {
-        if self.is_begun_again(core)
-            && let Some((message, _)) = core.id.rsplit_once('.')
-        {
-            let conversation = Some(format!("{message}.{}", self.scope.first_ticket()).into());
+        if self.is_begun_again(core) {
+            let conversation = Some(first_id(&core.id).into());
             core.calls.set(Mark { conversation, ..core.calls.mark() }, false);
         }
     }

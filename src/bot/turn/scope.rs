@@ -120,9 +120,11 @@ impl Scope {
         let escaped = percent_encoding::utf8_percent_encode(&message.id, ID_PART);
         // A turn that stayed has one ticket for many messages, and a timer speaks in the name of a
         // message that had a turn before.
-        let origin = match turn.nth() {
-            0 => format!("{escaped}.{}", turn.ticket()),
-            nth => format!("{escaped}.{}+{nth}", turn.ticket()),
+        let origin = match (retried, turn.nth()) {
+            // `first_id` removes the new ticket of a retried dead letter.
+            (Some(first), _) => format!("{escaped}.{first}~{}", turn.ticket()),
+            (None, 0) => format!("{escaped}.{}", turn.ticket()),
+            (None, nth) => format!("{escaped}.{}+{nth}", turn.ticket()),
         };
         let step_started = services.clock.now();
         let count = turn.said_before();
