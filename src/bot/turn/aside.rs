@@ -76,7 +76,7 @@ impl TurnRun {
             Err(error) => return self.failed(error).await,
             Ok(OpenConversation::Nothing) => self.begin_or_defer().await,
             // An earlier attempt at this very message came so far.
-            Ok(OpenConversation::Stored(begun)) if self.is_its(&begun) => {
+            Ok(OpenConversation::Stored(begun)) if self.was_written_for_this(&begun) => {
                 let mut ctx = Ctx::new(self.scope.clone(), self.runtime.services.clone());
                 self.resume(*begun, &mut ctx).await
             }

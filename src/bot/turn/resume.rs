@@ -266,6 +266,12 @@ impl TurnRun {
         checkpoint.ticket.is_some() && checkpoint.ticket == self.scope.journaled()
     }
 
+    /// Like `is_its`, but also returns `true` if the message has been a dead letter since.
+    pub(super) fn was_written_for_this(&self, checkpoint: &Checkpoint) -> bool {
+        self.is_its(checkpoint)
+            || (checkpoint.ticket.is_some() && checkpoint.ticket == self.scope.retried)
+    }
+
     pub(super) fn handover(&self, name: &str, outcome: HandoverOutcome) {
         let (key, name) = (self.chat(), name.to_owned());
         self.runtime.events.emit(Event::Handover { key, name, outcome });

@@ -66,9 +66,7 @@ impl TurnRun {
         match stored.log.as_ref().and_then(|log| log.cause.as_ref()) {
             Some(cause) => *cause == self.scope.message().id,
             // The step may have switched to a forwarded flow, which has no log.
-            None => {
-                self.is_its(stored) || stored.ticket.is_some_and(|t| self.scope.retried == Some(t))
-            }
+            None => self.was_written_for_this(stored),
         }
     }
 
