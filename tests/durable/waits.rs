@@ -4,6 +4,8 @@
 mod answers;
 #[path = "waits/replies.rs"]
 mod replies;
+#[path = "reports.rs"]
+mod reports;
 #[path = "waits/signals.rs"]
 mod signals;
 #[path = "waits/timers.rs"]
@@ -12,7 +14,7 @@ mod timers;
 use std::sync::Arc;
 use std::time::Duration;
 
-use botmesh::bot::{Bot, BotBuilder, Coordination, Event, Flow, FlowId, Route};
+use botmesh::bot::{Bot, BotBuilder, Coordination, Event, Flow, FlowId, Handover, Route};
 use botmesh::store::{Consistency, RowKey, Store, Table};
 use botmesh::testing::{
     CoordinatorOptions, ManualClock, MemoryCoordinator, MemoryHub, ScriptedProvider, ScriptedUser,
@@ -50,6 +52,8 @@ struct Rig {
     clock: ManualClock,
     hub: MemoryHub,
     provider: ScriptedProvider,
+    /// The options of the next replica.
+    handover: Handover,
     running: Option<(Bot, MemoryCoordinator)>,
     events: Arc<Mutex<Vec<Event>>>,
     /// The number of replies that the test has checked.
@@ -64,7 +68,8 @@ impl Rig {
     async fn start_on(hub: fn(ManualClock) -> MemoryHub, bot: BotBuilder) -> Self {
         let (clock, provider) = (ManualClock::new(), ScriptedProvider::new("x"));
         let (hub, events) = (hub(clock.clone()), Arc::default());
-        let mut rig = Self { clock, hub, provider, running: None, events, checked: 0 };
+        let handover = Handover::default();
+        let mut rig = Self { clock, hub, provider, handover, running: None, events, checked: 0 };
         rig.deploy(bot).await;
         rig
     }
@@ -76,7 +81,8 @@ impl Rig {
         let coordinator = MemoryCoordinator::with(&self.hub, prefix.clone(), options);
         self.provider = self.provider.replica();
         let bot = bot.provider(self.provider.clone()).store(self.hub.store(prefix));
-        let bot = bot.coordination(Coordination::new(coordinator.clone())).build().await.unwrap();
+        let coordination = Coordination::new(coordinator.clone()).handover(self.handover.clone());
+        let bot = bot.coordination(coordination).build().await.unwrap();
         let (mut events, all) = (bot.events(), self.events.clone());
         tokio::spawn(async move {
             while let Some(event) = events.next().await {
