@@ -19,6 +19,7 @@ use super::gate::Gate;
 use super::public::respond;
 use super::{body, outage};
 use crate::bot::{Bot, BotHandle, SignalError};
+use crate::provider::json::mended;
 use crate::provider::{Secret, WebhookResponse};
 use crate::types::ChatKey;
 
@@ -73,7 +74,10 @@ async fn receive(
         return respond(response);
     }
     let _place = endpoint.in_flight.place()?;
-    let Body { chat, value, conversation } = body::json(&body::read(raw, BODY_BYTES_MAX).await?)?;
+    let bytes = body::read(raw, BODY_BYTES_MAX).await?;
+    // Windows tools add a byte order mark or write UTF-16, which webhooks accept too.
+    let Body { chat, value, conversation } =
+        body::json(mended(&bytes).as_deref().unwrap_or(&bytes))?;
     let name = params.iter().find(|(param, _)| *param == "name").map_or("", |(_, name)| name);
     let mut signal = endpoint.handle.signal(&chat.parse::<ChatKey>()?, name, value);
     if let Some(key) = parts.headers.get(IDEMPOTENCY_KEY) {

@@ -10,8 +10,9 @@ use crate::store::CommitError;
 pub enum SignalError {
     /// The chat has no persistent conversation, or the signal was for one that has ended.
     #[error(
-        "signal {name:?} has no recipient: its conversation in {chat} has ended or has not \
-         started; check the chat key, and make sure that the flow is persistent"
+        "signal {name:?} has no recipient: its conversation in {chat} has not started, or ended \
+         without receiving it; check the chat key, the signal name and the conversation id, and \
+         make sure that the flow is persistent"
     )]
     NoConversation {
         /// The signal's name.

@@ -157,11 +157,11 @@ async fn ds4_an_undeclared_signal_of_the_wrong_type_is_reported_and_the_wait_con
     rig.after(1, &["None. Account?"]).await;
 }
 
-async fn post(app: &Router, authorization: &str, body: String) -> (u16, Value) {
+async fn post(app: &Router, authorization: &str, body: impl Into<Body>) -> (u16, Value) {
     let request = Request::post("/signals/approved")
         .header("authorization", authorization)
         .header("idempotency-key", "evt_1");
-    let response = app.clone().oneshot(request.body(Body::from(body)).unwrap()).await.unwrap();
+    let response = app.clone().oneshot(request.body(body.into()).unwrap()).await.unwrap();
     let status = response.status().as_u16();
     let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
     (status, serde_json::from_slice(&body).unwrap_or_default())
@@ -199,6 +199,28 @@ async fn ds5_the_endpoint_needs_its_token_and_counts_a_redelivery_once() {
     rig.say("DE1", &["20 Some(true) DE1"]).await;
     assert_eq!(post(&app, "Bearer s3cret", valid()).await, accepted(true));
     assert_eq!(rig.errors(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_endpoint_accepts_a_byte_order_mark() {
+    let text = format!("\u{feff}{}", json!({ "chat": "x:ann", "value": true }));
+    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for body in [text.into_bytes(), utf16] {
+        let mut rig = Rig::waiting(declaring().signal_token("s3cret")).await;
+        assert_eq!(post(&rig.bot().router(), "Bearer s3cret", body).await.0, 202);
+        rig.after(0, &["Some(true). Account?"]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_misspelled_signal_is_reported_with_a_hint_at_its_name() {
+    let mut rig = Rig::waiting(declaring()).await;
+    rig.signal("aproved", json!(true)).await.unwrap();
+    rig.signal("approved", json!(true)).await.unwrap();
+    rig.after(0, &["Some(true). Account?"]).await;
+    rig.say("DE1", &["20 Some(true) DE1"]).await;
+    let [error] = &rig.errors()[..] else { panic!("{:?}", rig.errors()) };
+    assert!(error.contains("\"aproved\"") && error.contains("the signal name"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
