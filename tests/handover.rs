@@ -249,7 +249,7 @@ const ROWS: &[Row] = &[
         &[">tea", "How many?"],
         &[">3", "3 × tea", ">x", "echo: x"],
     ),
-    // C1, C11: parked on a later question the step runs again, and the wait begins anew.
+    // C1, C11, without durability: parked on a later question the step runs again, and the wait begins anew.
     row(
         "c1-later",
         &[">pair", "first?", ">1", "second?"],
@@ -270,6 +270,10 @@ const ROWS: &[Row] = &[
     ),
     row("c12-gone", &[">gone", "What?", ">tea", "Extra?"], &[">no", NOTICE], &[">x", "echo: x"]),
 ];
+
+/// DA1: with durability, the step continues at its later question.
+const LATER_STORED: Row =
+    row("c1-later", &[">pair", "first?", ">1", "second?"], &[">2", "1+2"], &[">x", "echo: x"]);
 
 /// What the other release does not know goes on where it is known, as long as that replica lives and the
 /// message can be given to it.
@@ -335,6 +339,7 @@ async fn table(durable: bool) {
         for row in ROWS.iter().chain(poison).chain([&cut]) {
             let there = KNOWN_THERE.iter().find(|known| known.name == row.name);
             let row = there.filter(|_| durable && away == Away::Settle).unwrap_or(row);
+            let row = if durable && row.name == LATER_STORED.name { &LATER_STORED } else { row };
             let mut talk = Talk::new(&group, format!("{}-{away:?}", row.name));
             speak(&mut talk, group.dir(), 0, row.first).await;
             talks.push((row, talk));
