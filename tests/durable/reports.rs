@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 
-use botmesh::bot::{BotBuilder, Call, Convo, Flow, FlowId, Result, RetryAfter, Route};
+use botmesh::bot::{Bot, BotBuilder, Call, Convo, Flow, FlowId, Result, RetryAfter, Route};
 use botmesh::store::StoreExt;
 use botmesh::testing::MemoryHub;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::{At, FLOW, Rig, SECOND, bot_with, idle};
+use super::{At, FLOW, Rig, SECOND, ann, bot_with, idle};
 
 const OTHER: FlowId<()> = FlowId::new("other");
 
@@ -95,6 +95,25 @@ async fn report_a_call_returns_the_same_value_at_first_and_in_a_replay() {
     rig.say("start", &["7 false?"]).await;
     rig.deploy(bot_with(Flow::from_fn(FLOW, step))).await;
     rig.say("yes", &["7 false."]).await;
+}
+
+/// A float changed in its last bit when a journal was replayed, so a digest no longer matched.
+/// <https://github.com/xerj-org/xerj/pull/297>
+#[tokio::test(start_paused = true)]
+async fn report_a_float_in_the_state_is_the_same_input_in_a_replay() {
+    const PAY: FlowId<f64> = FlowId::new("pay");
+    async fn step(c: &mut Convo<f64>) -> Result {
+        let charged = c.once("charge", async |_| Result::<_>::Ok(c.state)).about(&c.state).await?;
+        c.ask("Receipt?").await?;
+        Ok(c.say(format!("{charged} {}", c.state)).await?)
+    }
+    let bot = || Bot::builder().flow(Flow::from_fn(PAY, step).persistent());
+    let mut rig = Rig::start(bot()).await;
+    let price = 245.444_444_444_444_46;
+    rig.bot().handle().enter(&ann(), PAY, price).await.unwrap();
+    rig.after(0, &["Receipt?"]).await;
+    rig.deploy(bot()).await;
+    rig.say("yes", &[&format!("{price} {price}")]).await;
 }
 
 /// A workflow that was interrupted between the retries of a step could not be recovered.
