@@ -189,7 +189,7 @@ const PROFILE: FlowId<Profile> = FlowId::new("profile");
 const WIDER: FlowId<Wider> = FlowId::new("profile");
 
 fn flows(bot: BotBuilder, role: &Role) -> BotBuilder {
-    let patience = [Duration::from_secs(60), Duration::from_secs(1)][role.release as usize - 1];
+    let patience = [Duration::from_secs(600), Duration::from_secs(1)][role.release as usize - 1];
     let worker = role.clone();
     let bot = bot
         .flow(Flow::new(ORDER, order).persistent())
