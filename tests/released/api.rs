@@ -390,7 +390,8 @@ fn m5_json_of_messages_and_replies_is_that_of_the_release() {
 #[tokio::test]
 async fn m5_what_a_bot_keeps_has_the_names_of_the_release() {
     use botmesh::store::{Consistency, RowKey, Table};
-    let hub = MemoryHub::new();
+    // Old and new replicas run together only before durable steps become available.
+    let hub = MemoryHub::before_upgrade(ManualClock::new());
     let provider = ScriptedProvider::exclusive("x");
     let coordinator = MemoryCoordinator::new(&hub, "a");
     let bot = flows(Bot::builder())
