@@ -131,8 +131,9 @@ impl Ctx {
     /// Returns the attempt number of this message, starting at 1.
     ///
     /// The number increases after an error, a panic, a timeout or a crash, on whichever replica the
-    /// retry runs. It does not increase if a graceful shutdown cancels the handler, and it restarts
-    /// at 1 when a dead letter is retried, so 1 does not prove that the handler has never run.
+    /// retry runs. It does not increase if a graceful shutdown cancels the handler. It restarts at
+    /// 1 when a dead letter is retried. A value of 1 therefore does not prove that the handler has
+    /// never run.
     pub fn attempt(&self) -> u32 {
         self.scope.attempt()
     }

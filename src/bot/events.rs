@@ -115,8 +115,8 @@ pub enum Event {
         attempts: u32,
     },
     /// [`BotHandle::enter`](super::BotHandle::enter) did not start its flow because the chat is
-    /// already in a conversation. This also applies to a handler that enters a flow while the
-    /// conversation sleeps or waits for a signal.
+    /// already in a conversation. This event is also emitted if a handler tries to enter a flow
+    /// while the conversation sleeps or waits for a signal.
     NotEntered {
         /// The chat key.
         key: String,
@@ -124,7 +124,7 @@ pub enum Event {
         flow: String,
     },
     /// An earlier run made a [recorded call](super::Once) that the final run of the handler, step or
-    /// job did not ask for. If the call was renamed, it has been made twice.
+    /// job did not use. If the call was renamed, it has been made twice.
     CallUnused {
         /// The chat key, or `job:` followed by the job's id.
         key: String,
@@ -166,7 +166,7 @@ pub enum Event {
         id: String,
     },
     /// A handler or step that ran again produced different content for a reply that was already
-    /// sent. This is reported once per run.
+    /// sent. This event is emitted once per run.
     ReplyChanged {
         /// The chat key.
         key: String,

@@ -80,7 +80,7 @@ impl<T: State + Default> SharedState<T> {
     /// should have no side effects.
     ///
     /// In a handler or step, the update takes effect once. If the code runs again, `change` is
-    /// applied to a copy of the value that it saw before, and nothing is written.
+    /// applied to a copy of the value that the first run saw, and nothing is written.
     ///
     /// # Errors
     ///

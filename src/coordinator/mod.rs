@@ -118,7 +118,7 @@ pub trait Coordinator: Send + Sync + 'static {
     /// sessions are renewed as long as the coordinator's own task runs.
     fn renew_by(&self, _pulse: WorkerLiveness) {}
 
-    /// Marks this replica as a bot. A [`Bot`](crate::Bot) calls it before it opens the coordinator.
+    /// Marks this replica as a bot. A [`Bot`](crate::Bot) calls this method before opening the coordinator.
     ///
     /// A cluster enables [`Feature::DurableSteps`](crate::store::Feature::DurableSteps) only in a namespace that has a
     /// bot, so a coordinator that wraps another must forward this method. The default does nothing.

@@ -286,10 +286,11 @@ pub enum Feature {
     /// The records of durable steps, and [deadlines](Op::set_deadline).
     ///
     /// A cluster supports them once every node and every live replica of the namespace supports protocol version 10,
-    /// and one of those replicas is a bot. From then on, the cluster rejects older replicas, so the answer never
-    /// returns to `false`. A remote store learns the answer when a coordinator opens a session over its connection.
+    /// and one of those replicas is a bot. From then on, the cluster rejects older replicas, so the feature remains
+    /// supported. A remote store detects support when a coordinator opens a session over its connection.
     ///
-    /// A store that wraps another forwards the answer. Any other custom store must return `false`.
+    /// A store that wraps another store should return the inner store's result for this feature. Any other custom store
+    /// must return `false`.
     DurableSteps,
 }
 

@@ -49,8 +49,8 @@ impl BotHandle {
     /// [`Convo::wait_for`](crate::Convo::wait_for).
     ///
     /// The call returns once the signal is committed. If the conversation is not waiting for the
-    /// signal yet, it stores the signal until it does. A later conversation in the same chat never
-    /// receives it.
+    /// signal yet, the signal is stored until a wait receives it. A later conversation in the same
+    /// chat never receives the signal.
     ///
     /// ```no_run
     /// # async fn f(bot: botmesh::bot::BotHandle, chat: botmesh::types::ChatKey) -> botmesh::Result {

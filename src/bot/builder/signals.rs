@@ -7,7 +7,7 @@ use crate::provider::Secret;
 
 impl BotBuilder {
     /// Enables `POST /signals/{name}`, and sets the bearer token that its requests must carry. By
-    /// default, the endpoint is off.
+    /// default, the endpoint is disabled.
     ///
     /// The endpoint is part of [`Bot::router`](crate::Bot::router) and of a node's public listener.
     /// On a node, the `signal_token` setting overrides this option. Use a long random token that is

@@ -15,13 +15,14 @@ pub enum CallError {
     /// The name is empty or too long. The call was not made.
     #[error("invalid call name {name:?}: use 1 to {max} bytes")]
     InvalidName { name: String, max: usize },
-    /// The value passed to [`about`](super::Once::about) does not serialize. The call was not made.
+    /// The value passed to [`about`](super::Once::about) cannot be serialized. The call was not
+    /// made.
     #[error(
         "failed to serialize the input of call {name:?}: {why}; pass a value that JSON can \
          represent to `about`"
     )]
     InvalidInput { name: String, why: String },
-    /// The call was made, but its result does not survive a round trip through JSON.
+    /// The call was made, but its result cannot be serialized to JSON and deserialized again.
     #[error(
         "failed to record the result of call {name:?}: {why}; return a value that JSON can \
          represent"
@@ -46,13 +47,15 @@ pub enum CallError {
          letters"
     )]
     Full { name: String, bytes: usize, max: usize },
-    /// The call is recorded with another input. It was neither reused nor made again.
+    /// The call was recorded with a different input. The recorded result was not reused, and the
+    /// call was not made again.
     #[error(
         "call {name:?} is recorded with a different input, so its result cannot be reused; \
          compute the input in a recorded call or in an earlier step"
     )]
     InputChanged { name: String },
-    /// The call is recorded with another result type. It was neither reused nor made again.
+    /// The call was recorded with a different result type. The recorded result was not reused, and
+    /// the call was not made again.
     #[error(
         "the recorded result of call {name:?} cannot be read as {expected}: {why}; deploy the \
          previous result type until the message or step has finished"
@@ -74,7 +77,8 @@ pub enum CallError {
          Feature::AtomicCommit; use a cluster's store together with its coordinator"
     )]
     Unsupported { name: String },
-    /// An older node or bot kept running for as long as the call waited. The call was not made.
+    /// The call timed out while waiting for an older node or bot to be upgraded. The call was not
+    /// made.
     #[error(
         "cannot record call {name:?} because the store still lacks Feature::DurableSteps after \
          {waited:?}; finish upgrading all nodes and all replicas of this bot"

@@ -25,7 +25,7 @@ impl Call {
     /// Returns the call's idempotency key, which has 32 hexadecimal digits.
     ///
     /// The key is the same whenever this call is repeated, and differs from the key of every other
-    /// call in any cluster. Pass it to the external service.
+    /// call in any cluster. Pass the key to the external service.
     #[doc(alias = "idempotency_key")]
     pub fn key(&self) -> &str {
         &self.key
@@ -35,9 +35,9 @@ impl Call {
 /// A call whose result is recorded. Created by [`Ctx::once`](crate::Ctx::once),
 /// [`Convo::once`](crate::Convo::once) and [`Tick::once`](crate::bot::Tick::once).
 ///
-/// Awaiting it runs the closure and commits the result. If the handler, step or job runs again, on
-/// any replica, the call returns that result without running the closure. If the closure fails or
-/// is interrupted, it runs again with the same [key](Call::key).
+/// Awaiting the call runs the closure and commits the result. If the handler, step or job runs
+/// again, on any replica, the call returns that result without running the closure. If the closure
+/// fails or is interrupted, it runs again with the same [key](Call::key).
 ///
 /// ```no_run
 /// # async fn charge(cents: u32, key: &str) -> botmesh::Result<String> { Ok(format!("{cents}{key}")) }
@@ -48,8 +48,8 @@ impl Call {
 /// # Ok(()) }
 /// ```
 ///
-/// Calls are identified by their name and by the number of earlier calls with that name. A call
-/// that fails does not count: the next call with the same name and [input](Once::about) is its
+/// Calls are identified by their name and by the number of earlier calls with that name. A failed
+/// call is not counted. The next call with the same name and [input](Once::about) is treated as its
 /// retry, and has the same key.
 ///
 /// # Errors
@@ -96,8 +96,9 @@ impl<'c, T: Serialize + DeserializeOwned + 'c> Once<'c, T> {
         Self { run, request, result: PhantomData }
     }
 
-    /// Records a digest of the call's input. If the code runs again with another input, the call
-    /// fails with [`CallError::InputChanged`] instead of returning a result for the wrong input.
+    /// Records a digest of the call's input. If the code runs again with a different input, the
+    /// call fails with [`CallError::InputChanged`] instead of returning a result for the wrong
+    /// input.
     ///
     /// The input must serialize to the same JSON on every run, so do not pass a `HashSet`.
     pub fn about<I: Serialize + ?Sized>(mut self, input: &I) -> Self {
@@ -114,10 +115,11 @@ impl<'c, T: Serialize + DeserializeOwned + 'c> Once<'c, T> {
         self
     }
 
-    /// Never runs the closure a second time. Use this if the service has no idempotency keys.
+    /// Ensures that the closure runs at most once. Use this if the service has no idempotency keys.
     ///
     /// The call then returns `None` if an earlier run started the closure but recorded no result,
-    /// because it crashed or the closure failed. This costs a second commit, before the closure runs.
+    /// because it crashed or the closure failed. This option adds a second commit, which is made
+    /// before the closure runs.
     pub fn at_most_once(mut self) -> AtMostOnce<'c, T> {
         self.request.at_most_once = true;
         AtMostOnce(self)

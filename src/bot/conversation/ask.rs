@@ -386,8 +386,8 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
     /// within `time`.
     ///
     /// The timer restarts whenever the question is repeated after an invalid answer. In a persistent
-    /// flow with durability, it is replicated and fires on time after a failover or restart. In other
-    /// conversations, it restarts when another replica takes over the chat.
+    /// flow with durability, the timer is replicated and fires on time after a failover or restart.
+    /// In other conversations, the timer restarts when another replica takes over the chat.
     #[doc(alias = "within")]
     pub fn timeout(self, time: Duration) -> Within<'c, S, T> {
         Within { ask: self, time }

@@ -115,8 +115,8 @@ impl<S> Convo<S> {
     /// Sets what happens if the user does not answer a question in this step within `after`.
     ///
     /// The timer restarts at each question and ends with the step. In a persistent flow with
-    /// durability, it is replicated and fires on time after a failover or restart. In other
-    /// conversations, a replica that takes over the chat restarts it.
+    /// durability, the timer is replicated and fires on time after a failover or restart. In other
+    /// conversations, the timer restarts when another replica takes over the chat.
     pub fn idle(&mut self, after: Duration, idle: Idle) {
         self.core.set_idle(after, idle);
     }

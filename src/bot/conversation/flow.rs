@@ -121,7 +121,7 @@ impl<S: State> Flow<S> {
     ///
     /// By default, the conversation exists only in one replica's memory. If another replica takes
     /// over the chat, [`Handover::fallback`](crate::bot::Handover::fallback) applies. Call
-    /// [`Flow::persistent`] to store its answers, so that any replica can replay it.
+    /// [`Flow::persistent`] to store the answers, so that any replica can replay the conversation.
     #[doc(alias = "of_one_piece")]
     pub fn from_fn<F>(id: FlowId<S>, dialogue: F) -> Self
     where
@@ -203,8 +203,8 @@ impl<S: State> Flow<S> {
     /// Sets how long each step of this flow may run. Defaults to the bot's
     /// [`step_timeout`](crate::bot::Coordination::step_timeout), and can be longer or shorter.
     ///
-    /// The time restarts after each answer, and waiting for an answer does not count; see
-    /// [`Flow::timeout`] for that. A zero duration makes
+    /// The timer restarts after each answer. Time spent waiting for an answer does not count; use
+    /// [`Flow::timeout`] to limit that time. A zero duration makes
     /// [`BotBuilder::build`](crate::BotBuilder::build) fail.
     #[must_use]
     pub fn step_timeout(mut self, timeout: Duration) -> Self {
@@ -223,13 +223,13 @@ impl<S: State> Flow<S> {
         self
     }
 
-    /// Declares that the signal `name` carries a `T`, so that the sender of any other value gets
-    /// [`SignalError::WrongType`].
+    /// Declares that the signal `name` carries a `T`, so that sending a value of another type fails
+    /// with [`SignalError::WrongType`].
     ///
     /// Without a declaration, the value is checked only when a step [waits](Convo::wait_for) for it.
     ///
     /// A flow that declares a signal is stored before its first step runs, which costs one commit.
-    /// It can therefore receive a signal that its first call causes.
+    /// The flow can therefore receive a signal that is triggered by its first external call.
     #[must_use]
     pub fn signal<T: DeserializeOwned>(mut self, name: &'static str) -> Self {
         let check: SignalCheck = |name, value| {

@@ -54,8 +54,9 @@ impl<S> Convo<S> {
     /// Waits for the signal `name`, and returns its value.
     ///
     /// Send a signal with [`BotHandle::signal`](crate::bot::BotHandle::signal) or over HTTP. A
-    /// signal that arrived earlier in this conversation is returned at once. A signal that is not
-    /// a `T` is discarded with an error event, and the wait continues.
+    /// signal that arrived earlier in this conversation is returned immediately. If a signal's
+    /// value is not a `T`, the bot discards the signal and emits an error event, and the wait
+    /// continues.
     ///
     /// The wait has no timeout unless you add [`within`](WaitFor::within). The user's messages are
     /// handled as they are during a long [`sleep`](Convo::sleep).
@@ -81,7 +82,7 @@ impl<S> Convo<S> {
 
     /// Returns the id of this conversation, which is the same on every replica and every attempt.
     ///
-    /// Pass it to [`SendSignal::conversation`](crate::bot::SendSignal::conversation), so that a
+    /// Pass the id to [`SendSignal::conversation`](crate::bot::SendSignal::conversation), so that a
     /// late signal cannot reach a later conversation in the same chat.
     pub fn conversation_id(&self) -> &str {
         first_id(&self.core().id)
@@ -144,12 +145,13 @@ impl<T> fmt::Debug for WaitWithin<'_, T> {
 }
 
 impl<'c, T> WaitFor<'c, T> {
-    /// Limits the wait. Awaiting it then yields `None` if the signal does not arrive within `time`.
+    /// Sets a timeout. The wait then returns `None` if the signal does not arrive within `time`.
     pub fn within(self, time: Duration) -> WaitWithin<'c, T> {
         WaitWithin { wait: self, time }
     }
 
-    /// Does the same as [`within`](Self::within), under the name that questions use.
+    /// Sets a timeout. This is an alias for [`within`](Self::within), named like the corresponding
+    /// method on questions.
     pub fn timeout(self, time: Duration) -> WaitWithin<'c, T> {
         self.within(time)
     }

@@ -19,8 +19,8 @@ const SOURCES_MAX: usize = 32;
 /// An error that delays the retry of a handler, step or job, for example after an HTTP 429 response.
 ///
 /// The failure counts as an attempt. The next attempt starts after the delay or after the usual
-/// backoff, whichever is longer, even if it runs on another replica. Botmesh also finds this error
-/// if it is the [`source`](Error::source) of your own error type.
+/// backoff, whichever is longer, even if it runs on another replica. Botmesh also detects this
+/// error if it is the [`source`](Error::source) of your own error type.
 ///
 /// ```
 /// use botmesh::bot::{Result, RetryAfter};
@@ -62,7 +62,7 @@ impl RetryAfter {
     ///
     /// Accepts seconds (`120` or `1.5`), an HTTP date (`Wed, 21 Oct 2026 07:28:00 GMT`) and an
     /// RFC 3339 timestamp. With any other value, the usual backoff applies, and the error's message
-    /// reports the value.
+    /// includes the value.
     pub fn from_header(value: impl AsRef<[u8]>) -> Self {
         let value = value.as_ref().trim_ascii();
         let text = String::from_utf8_lossy(&value[..value.len().min(HEADER_BYTES_MAX)]);

@@ -91,7 +91,7 @@ pub enum RuntimeError {
         attempt: u32,
         /// The step timeout that applied.
         limit: Duration,
-        /// Whether the limit is the bot's step timeout, and not that of a route or flow.
+        /// Whether the limit is the bot's step timeout rather than a route's or flow's.
         is_default: bool,
     },
     /// A journaled message could not be decoded.
@@ -168,7 +168,7 @@ pub enum RuntimeError {
         flow: String,
         /// The step's name.
         step: String,
-        /// The most outcomes that are stored.
+        /// The maximum number of stored answers, timeouts, sleeps and signals.
         max: usize,
         /// The limit on their total size in bytes.
         bytes_max: usize,

@@ -8,7 +8,8 @@ use crate::store::CommitError;
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum SignalError {
-    /// The chat has no persistent conversation, or the signal was for one that has ended.
+    /// The chat has no persistent conversation, or the signal was for a conversation that has
+    /// ended.
     #[error(
         "signal {name:?} has no recipient: its conversation in {chat} has not started, or ended \
          without receiving it; check the chat key, the signal name and the conversation id, and \
@@ -54,7 +55,7 @@ pub enum SignalError {
         /// The limit.
         max: usize,
     },
-    /// The name, chat key or idempotency key is invalid, or the value does not serialize.
+    /// The name, chat key or idempotency key is invalid, or the value cannot be serialized.
     #[error("invalid signal {name:?}: {why}")]
     Invalid {
         /// The signal's name.

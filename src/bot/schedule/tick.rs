@@ -54,7 +54,7 @@ impl Tick {
 
     /// Returns the scheduled time in milliseconds since the Unix epoch.
     ///
-    /// It stays the same across retries.
+    /// The value stays the same across retries.
     pub fn due_ms(&self) -> u64 {
         self.due_ms
     }
@@ -101,7 +101,7 @@ impl Tick {
     /// Makes an external call and records its result, so that no other attempt at this occurrence
     /// repeats the call. See [`Once`].
     ///
-    /// A job without an id is never retried, so its calls need no record.
+    /// A job without an id is never retried, so its calls are not recorded.
     pub fn once<'c, T, E, F, Fut>(&'c self, name: impl Into<String>, call: F) -> Once<'c, T>
     where
         T: Serialize + DeserializeOwned + 'c,

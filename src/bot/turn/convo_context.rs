@@ -22,8 +22,8 @@ impl<S> Convo<S> {
 
     /// Returns a handle to the bot that remains usable after this turn.
     ///
-    /// Calls on the handle are repeated if the step runs again, unlike [`Convo::post`] and
-    /// [`Convo::remind`].
+    /// Unlike [`Convo::post`] and [`Convo::remind`], calls on the handle are repeated if the step
+    /// runs again.
     pub fn handle(&self) -> Result<BotHandle, ConvoError> {
         Ok(BotHandle { services: self.turn_scope()?.services().clone() })
     }
@@ -40,8 +40,8 @@ impl<S> Convo<S> {
     ///
     /// Returns `None` if the step is running without a message from the user, for example after
     /// [`BotHandle::enter`]. If a step is resumed on another replica, its code before the first
-    /// question sees the message that resumed it, so store what you need later in
-    /// [`Convo::state`].
+    /// question sees the message that resumed the step. If you need data from a message later,
+    /// store that data in [`Convo::state`].
     pub fn message(&self) -> Option<Arc<Message>> {
         let latest = self.core().heard().filter(|message| !message.kind.starts_with(OWN_KINDS))?;
         let hooked = self.turn_scope().ok().and_then(|scope| scope.after_hooks());

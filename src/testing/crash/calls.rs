@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 
 /// Records the effects that a bot has on external systems during one run of a
-/// [`CrashTest`](crate::testing::CrashTest). Call it from your mocks. Cheap to clone.
+/// [`CrashTest`](crate::testing::CrashTest). Call its methods from your mocks. This type is cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Calls {
     made: Arc<Mutex<Vec<Call>>>,

@@ -18,12 +18,12 @@ use script::Action;
 
 use crate::bot::BotBuilder;
 
-/// Tests that a failover changes nothing, at whichever point of a conversation it happens.
+/// Tests that a failover at any point in a conversation does not change the outcome.
 ///
-/// The test first runs the script undisturbed. It then runs the script twice for each commit of that run: the
-/// replica crashes just before the commit, or just after the commit is applied. A second replica continues.
-/// After every action of the script, the replies, user state, shared state, conversations, dead letters and
-/// [outside calls](Calls) must equal those of the undisturbed run.
+/// The test first runs the script without a crash, which is the *undisturbed run*. It then runs the script twice for
+/// each commit of that run: the replica crashes just before the commit, or just after the commit is applied. A second
+/// replica continues the script. After every action of the script, the replies, user state, shared state,
+/// conversations, dead letters and [external calls](Calls) must equal those of the undisturbed run.
 ///
 /// ```
 /// use botmesh::Route;
@@ -61,7 +61,7 @@ pub struct CrashReport {
     pub commits: usize,
     /// The text of every reply, ordered by chat and then by time.
     pub replies: Vec<String>,
-    /// The outside calls that took effect, in order.
+    /// The external calls that took effect, in order.
     pub calls: Vec<String>,
 }
 
@@ -76,8 +76,8 @@ pub struct CrashFailure {
 impl CrashTest {
     /// Creates a test with an empty script.
     ///
-    /// `bot` adds your handlers and flows to a builder. It is called for every replica of every run. Let your
-    /// mocks of external systems report to the given [`Calls`].
+    /// `bot` adds your handlers and flows to a builder. The closure is called for every replica of every run. Your
+    /// mocks of external systems should report their effects to the given [`Calls`].
     pub fn new(bot: impl Fn(BotBuilder, Calls) -> BotBuilder + 'static) -> Self {
         Self { configure: Box::new(bot), script: Vec::new() }
     }
@@ -92,7 +92,7 @@ impl CrashTest {
         self.then(Action::Taps { user: user.to_owned(), title: title.to_owned() })
     }
 
-    /// Adds a signal to the conversation of `user`.
+    /// Adds a signal for the conversation of `user` to the script.
     ///
     /// # Panics
     ///
@@ -103,7 +103,7 @@ impl CrashTest {
         self.then(Action::Signal { user: user.to_owned(), name: name.to_owned(), value })
     }
 
-    /// Lets simulated time pass, so that timers, reminders and jobs become due.
+    /// Advances simulated time, so that timers, reminders and jobs become due.
     pub fn advance(self, time: Duration) -> Self {
         self.then(Action::Advance(time))
     }
@@ -117,7 +117,7 @@ impl CrashTest {
     ///
     /// # Panics
     ///
-    /// Panics with the [`CrashFailure`] if a run fails, and if it is called from async code.
+    /// Panics with the [`CrashFailure`] if a run fails. Also panics if called from async code.
     #[track_caller]
     pub fn run(&self) -> CrashReport {
         match self.try_run() {
