@@ -114,12 +114,15 @@ pub(crate) struct WebhookArgs {
 /// `bench turns`. Where no part is named, all are measured.
 #[derive(Debug, Args)]
 pub(crate) struct TurnsArgs {
-    /// Measure turns on an embedded node, and the phases of a commit [default: all three parts]
+    /// Measure turns on an embedded node, and the phases of a commit [default: all four parts]
     #[arg(long)]
     pub(crate) turns: bool,
     /// Measure turns from a remote client, over both a persistent connection and the JSON API
     #[arg(long)]
     pub(crate) connection: bool,
+    /// Measure turns over the JSON API with reqwest, spread over three separate node processes
+    #[arg(long)]
+    pub(crate) spread: bool,
     /// Measure the message throughput and latency of a bot
     #[arg(long)]
     pub(crate) messages: bool,

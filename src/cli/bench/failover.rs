@@ -66,9 +66,9 @@ pub(crate) async fn run(program: &Path, args: &FailoverArgs) -> Result<Report, F
     let net = mode.net(args.net)?;
     let network = Network::open(net, nodes)?;
     let sink = Sink::open(&network).await?;
-    let lease = args.lease.unwrap_or(mode.lease());
+    let lease = Some(args.lease.unwrap_or(mode.lease()));
     let (watched_by, polls) = (mode.watched_by(), blows.iter().any(|blow| blow.polls()));
-    let setup = Setup { program, nodes, lease, watched_by, polls, handlers_sleep: None };
+    let setup = Setup { nodes, lease, watched_by, polls, ..Setup::new(program) };
     let group = Group::start(&setup, &sink, network).await?;
     let doors = group.doors().clone().impatient(ATTEMPT);
     let load = Load::start(&doors, &sink, LoadOptions { spread, rate, chats: LOAD_CHATS });

@@ -31,13 +31,21 @@ pub(crate) struct Setup<'a> {
     /// The `botmesh` binary.
     pub(crate) program: &'a Path,
     pub(crate) nodes: usize,
-    pub(crate) lease: Duration,
+    /// `None` keeps the default, and with it the default `takeover`.
+    pub(crate) lease: Option<Duration>,
     /// What goes before the bot's own command line.
     pub(crate) watched_by: &'static [&'static str],
     /// Whether the bots poll the sink, one at a time.
     pub(crate) polls: bool,
-    /// How long each handler sleeps instead of the demo bot's flows.
-    pub(crate) handlers_sleep: Option<Duration>,
+    /// Further arguments of every node.
+    pub(crate) flags: Vec<String>,
+}
+
+impl<'a> Setup<'a> {
+    /// Describes three unsupervised nodes with default settings.
+    pub(crate) fn new(program: &'a Path) -> Self {
+        Self { program, nodes: 3, lease: None, watched_by: &[], polls: false, flags: Vec::new() }
+    }
 }
 
 struct Member {
@@ -147,7 +155,6 @@ impl Group {
         public: &HostPort,
     ) -> Vec<String> {
         let peers: Vec<String> = clusters.iter().map(HostPort::to_string).collect();
-        let time = |time: Duration| format!("{}ms", time.as_millis());
         let log = "warn,openraft=error,botmesh::raft=info,botmesh::bot::run=debug";
         let mut pairs = vec![
             ("--name", name(node)),
@@ -158,17 +165,20 @@ impl Group {
             ("--bootstrap-expect", setup.nodes.to_string()),
             ("--peers", peers.join(",")),
             ("--reply-url", sink.reply_url(node)),
-            ("--lease", time(setup.lease)),
             ("--log", log.to_owned()),
         ];
         if setup.polls {
             pairs.push(("--poll", sink.poll_url(node)));
         }
-        if let Some(sleep) = setup.handlers_sleep {
-            pairs.push(("--handlers-sleep", time(sleep)));
+        if let Some(lease) = setup.lease {
+            pairs.push(("--lease", format!("{}ms", lease.as_millis())));
         }
         let pairs = pairs.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
-        ["bench".to_owned(), "member".to_owned()].into_iter().chain(pairs).collect()
+        ["bench".to_owned(), "member".to_owned()]
+            .into_iter()
+            .chain(pairs)
+            .chain(setup.flags.clone())
+            .collect()
     }
 
     /// How many nodes it has.

@@ -38,7 +38,7 @@ pub(crate) async fn run(program: &Path, args: &LeasesArgs) -> Result<Report, Fai
     let network = Network::open(Net::Loopback, 3)?;
     let sink = Sink::open(&network).await?;
     let (polls, watched_by) = (false, &[] as &[&str]);
-    let setup = Setup { program, nodes: 3, lease, watched_by, polls, handlers_sleep: None };
+    let setup = Setup { lease: Some(lease), watched_by, polls, ..Setup::new(program) };
     let group = Group::start(&setup, &sink, network).await?;
     let bots = group.well().await?.sessions;
     let api = Api::new(&group);

@@ -30,6 +30,8 @@ pub(crate) struct Report {
     runs: usize,
     figures: Vec<Measurement>,
     checks: Checks,
+    /// Remarks on the method, printed below the table.
+    notes: Vec<String>,
     /// What else went wrong, in words.
     failed: Option<String>,
 }
@@ -37,7 +39,12 @@ pub(crate) struct Report {
 impl Report {
     pub(crate) fn new(command: impl Into<String>, runs: usize) -> Self {
         let (figures, checks) = (Vec::new(), Checks::default());
-        Self { command: command.into(), runs, figures, checks, failed: None }
+        Self { command: command.into(), runs, figures, checks, notes: Vec::new(), failed: None }
+    }
+
+    /// Adds a remark that a reader needs in order to interpret the results.
+    pub(crate) fn note(&mut self, text: impl Into<String>) {
+        self.notes.push(text.into());
     }
 
     /// Adds a figure; none where nothing was measured.
@@ -91,6 +98,7 @@ impl Report {
                 format!("{name:<width$} {count:>6} {p50:>8} {p95:>8} {p99:>8} {max:>8}  {unit}\n");
             text.push_str(&row);
         }
+        text.extend(self.notes.iter().map(|note| format!("note: {note}\n")));
         let Checks { lost, doubled, out_of_order } = self.checks;
         text + &format!("lost {lost}, duplicated {doubled}, out of order {out_of_order}\n")
     }
@@ -118,7 +126,7 @@ impl Report {
         let Checks { lost, doubled, out_of_order } = self.checks;
         let report = json!({
             "command": self.command, "version": env!("CARGO_PKG_VERSION"), "machine": machine(),
-            "runs": self.runs, "figures": figures,
+            "runs": self.runs, "figures": figures, "notes": self.notes,
             "lost": lost, "doubled": doubled, "out_of_order": out_of_order,
         });
         format!("{report:#}\n")

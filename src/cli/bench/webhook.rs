@@ -31,9 +31,8 @@ pub(crate) async fn run(program: &Path, args: &WebhookArgs) -> Result<Report, Fa
     }
     let network = Network::open(Net::Loopback, 3)?;
     let sink = Sink::open(&network).await?;
-    let handlers_sleep = Some(sleep);
-    let (polls, watched_by) = (false, &[] as &[&str]);
-    let setup = Setup { program, nodes: 3, lease: LEASE, watched_by, polls, handlers_sleep };
+    let flags = vec![format!("--handlers-sleep={}ms", sleep.as_millis())];
+    let setup = Setup { lease: Some(LEASE), flags, ..Setup::new(program) };
     let group = Group::start(&setup, &sink, network).await?;
     // A chat's next message comes when its last handler has slept long enough.
     let chats = (f64::from(rate) * 2.0 * sleep.as_secs_f64().max(0.5)).ceil() as u32;

@@ -18,7 +18,7 @@ use crate::task;
 use crate::types::ChatKey;
 
 /// No turn of a bench waits longer; one that does is lost.
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 /// Left out at the beginning of a loaded measurement.
 pub(super) const WARM_UP: Duration = Duration::from_secs(1);
 
@@ -38,7 +38,7 @@ pub(crate) struct Many {
     pub(crate) checks: Checks,
 }
 
-fn ms(since: Instant) -> f64 {
+pub(super) fn ms(since: Instant) -> f64 {
     since.elapsed().as_secs_f64() * 1_000.0
 }
 
@@ -123,7 +123,7 @@ pub(crate) async fn grants_during<T>(
 }
 
 /// What is known of every chat, to find overlaps and fences that do not grow.
-struct Chats {
+pub(super) struct Chats {
     states: Vec<(AtomicBool, AtomicU64)>,
     doubled: AtomicU64,
     out_of_order: AtomicU64,
@@ -131,7 +131,7 @@ struct Chats {
 }
 
 impl Chats {
-    fn new(count: usize) -> Self {
+    pub(super) fn new(count: usize) -> Self {
         let state = || (AtomicBool::new(false), AtomicU64::new(0));
         Self {
             states: (0..count).map(|_| state()).collect(),
@@ -141,7 +141,7 @@ impl Chats {
         }
     }
 
-    fn enter(&self, chat: usize, fence: u64) {
+    pub(super) fn enter(&self, chat: usize, fence: u64) {
         let (held, last) = &self.states[chat];
         if held.swap(true, SeqCst) {
             self.doubled.fetch_add(1, SeqCst);
@@ -151,11 +151,11 @@ impl Chats {
         }
     }
 
-    fn leave(&self, chat: usize) {
+    pub(super) fn leave(&self, chat: usize) {
         self.states[chat].0.store(false, SeqCst);
     }
 
-    fn checks(&self) -> Checks {
+    pub(super) fn checks(&self) -> Checks {
         Checks {
             lost: self.lost.load(SeqCst),
             doubled: self.doubled.load(SeqCst),
@@ -201,10 +201,14 @@ impl Meter {
 }
 
 /// Walks through the chats in an order of its own, the same in every run.
-struct Walk(u64);
+pub(super) struct Walk(u64);
 
 impl Walk {
-    fn next(&mut self, chats: usize) -> usize {
+    pub(super) fn of_worker(number: usize) -> Self {
+        Self(0x9e37_79b9_7f4a_7c15 ^ ((number as u64 + 1) << 20))
+    }
+
+    pub(super) fn next(&mut self, chats: usize) -> usize {
         // xorshift64
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -240,7 +244,7 @@ async fn work(
     number: usize,
 ) -> Result<(), Fault> {
     let clock = SystemClock;
-    let mut walk = Walk(0x9e37_79b9_7f4a_7c15 ^ ((number as u64 + 1) << 20));
+    let mut walk = Walk::of_worker(number);
     let mut grants = Vec::new();
     while meter.goes_on() {
         let chat = walk.next(chats.states.len());
@@ -280,7 +284,7 @@ pub(crate) async fn over_http(
         let session = session.clone();
         let (chats, meter) = (chats.clone(), meter.clone());
         async move {
-            let mut walk = Walk(0x9e37_79b9_7f4a_7c15 ^ ((number as u64 + 1) << 20));
+            let mut walk = Walk::of_worker(number);
             while meter.goes_on() {
                 let chat = walk.next(chats.states.len());
                 let wait_ms = PATIENCE.as_millis() as u64;

@@ -12,6 +12,7 @@ mod messages;
 mod process;
 mod reminders;
 pub(crate) mod size;
+mod spread;
 pub(crate) mod steps;
 mod timeline;
 pub(crate) mod turns;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, Who};
 use super::cpu::CpuTime;
-use super::{Fault, limits, load, messages, reminders, timeline};
+use super::{Fault, limits, load, messages, reminders, spread, timeline};
 use crate::cli::bench::args::TurnsArgs;
 use crate::cli::bench::report::Report;
 use crate::tls::Mode;
@@ -33,6 +33,7 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &TurnsArgs) -> Result<R
     let parts = [
         (" --turns", args.turns),
         (" --connection", args.connection),
+        (" --spread", args.spread),
         (" --messages", args.messages),
         (" --reminders", args.reminders),
     ];
@@ -66,6 +67,9 @@ pub(crate) async fn run(program: &Path, tls: Mode, args: &TurnsArgs) -> Result<R
         reminders::run(&run.cluster, run.length, &mut run.report).await?;
     }
     run.cluster.stop().await;
+    if all || args.spread {
+        spread::run(program, tls, (CHATS, IN_FLIGHT), run.length, &mut run.report).await?;
+    }
     Ok(run.report)
 }
 
