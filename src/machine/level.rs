@@ -117,7 +117,7 @@ mod tests {
         let known: Vec<u8> = (1..=19).chain(21..=30).collect();
         assert_eq!(
             (Tables::TAGS, LEVEL),
-            (&known[..], 10),
+            (&known[..], 11),
             "list it under its level, and raise that"
         );
     }

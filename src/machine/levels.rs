@@ -17,7 +17,8 @@ pub const LEVEL_LOWEST: u32 = 1;
 /// | 8 | replies in doubt are recorded; table 25 |
 /// | 9 | sent replies and their ids are archived; a restore sets a floor for all counters; tables 26 to 28 |
 /// | 10 | `SessionKind::DeclaredReplica`, `DeclareProgram`, `FireDeadlines`; `Rekey` moves deadlines; the rules in `calls`; tables 29 and 30 |
-pub const LEVEL: u32 = 10;
+/// | 11 | gathered messages, stops and structured history in a bot's rows and journal |
+pub const LEVEL: u32 = 11;
 
 /// From this level on, a session that has much ends in slices.
 pub(crate) const LEVEL_SLICES: u32 = 4;
@@ -49,3 +50,6 @@ pub(crate) const LEVEL_ARCHIVE: u32 = 9;
 
 /// From this level on, replicas declare their programs, and chats have deadlines.
 pub(crate) const LEVEL_DURABLE_STEPS: u32 = 10;
+
+/// The version behind `Feature::Version11`.
+pub(crate) const LEVEL_11: u32 = 11;

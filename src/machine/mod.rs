@@ -91,7 +91,7 @@ pub use command::{
     QueueKey, QueueKind, RowKey, SessionKind, Table,
 };
 pub use levels::{LEVEL, LEVEL_LOWEST};
-pub(crate) use levels::{LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, LEVEL_REASSIGN};
+pub(crate) use levels::{LEVEL_11, LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, LEVEL_REASSIGN};
 pub use records::{
     DeadLetter, JournalRecord, Limits, LoadError, OutboxEntry, Row, SessionView, TaskView,
     TicketState, UnsentReplies,

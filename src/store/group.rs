@@ -6,7 +6,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -27,8 +27,8 @@ use crate::machine::command::Table;
 use crate::machine::paged::Fetch;
 use crate::machine::records::{DeadLetter, JournalRecord, OutboxEntry, Row, TaskView as Task};
 use crate::machine::{
-    Authority as Holding, Command, LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, Machine, Op as Step,
-    QueueKey, QueueKind, Reply, RowKey as Key, UnsentReplies,
+    Authority as Holding, Command, LEVEL_11, LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, Machine,
+    Op as Step, QueueKey, QueueKind, Reply, RowKey as Key, UnsentReplies,
 };
 use crate::types::{ChatKey, Incarnation, Prefix, Revision, RowKey, TicketId};
 
@@ -44,8 +44,8 @@ pub struct GroupStore {
     group: Arc<dyn Group>,
     prefix: Prefix,
     pub(super) shared: bool,
-    /// Set once the namespace is known to support durable steps.
-    has_durable_steps: Arc<AtomicBool>,
+    /// The highest protocol version that the namespace is known to have. It never falls.
+    namespace_level: Arc<AtomicU32>,
 }
 
 /// The store of an embedded Raft node. Create it with `RaftStore::new(node.as_group(), prefix)`.
@@ -65,7 +65,7 @@ impl fmt::Debug for GroupStore {
 impl GroupStore {
     /// Creates a store for the namespace `prefix` in the given cluster.
     pub fn new(group: Arc<dyn Group>, prefix: Prefix) -> Self {
-        Self { group, prefix, shared: true, has_durable_steps: Arc::default() }
+        Self { group, prefix, shared: true, namespace_level: Arc::default() }
     }
 
     /// Creates a coordinator for the same cluster and namespace.
@@ -78,12 +78,12 @@ impl GroupStore {
         &self.group
     }
 
-    fn has_durable_steps(&self) -> bool {
-        if self.has_durable_steps.load(Ordering::Relaxed) {
+    fn has_namespace_level(&self, level: u32) -> bool {
+        if self.namespace_level.load(Ordering::Relaxed) >= level {
             return true;
         }
-        let is_supported = self.group.namespace_level(&self.prefix) >= LEVEL_DURABLE_STEPS;
-        self.has_durable_steps.fetch_or(is_supported, Ordering::Relaxed) || is_supported
+        let current = self.group.namespace_level(&self.prefix);
+        self.namespace_level.fetch_max(current, Ordering::Relaxed).max(current) >= level
     }
 
     fn key(&self, row: RowKey) -> Key {
@@ -229,7 +229,8 @@ impl Store for GroupStore {
         match feature {
             Feature::Entering => self.group.command_level() >= LEVEL_ENTERING,
             Feature::Version9 => self.group.command_level() >= 9,
-            Feature::DurableSteps => self.has_durable_steps(),
+            Feature::DurableSteps => self.has_namespace_level(LEVEL_DURABLE_STEPS),
+            Feature::Version11 => self.has_namespace_level(LEVEL_11),
             _ => true,
         }
     }

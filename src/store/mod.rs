@@ -292,6 +292,12 @@ pub enum Feature {
     /// A store that wraps another store should return the inner store's result for this feature. Any other custom store
     /// must return `false`.
     DurableSteps,
+    /// The data formats introduced in protocol version 11. They are enabled in the same way as
+    /// [`Feature::DurableSteps`], once every node and every live replica of the namespace supports that version.
+    ///
+    /// A store that wraps another store should return the inner store's result for this feature. Any other custom store
+    /// must return `false`.
+    Version11,
 }
 
 /// A lock acquired with [`Store::acquire_lock_fenced`].

@@ -7,7 +7,7 @@ use botmesh::Bot;
 use botmesh::bot::{Coordination, Route};
 use botmesh::coordinator::{Coordinator, CoordinatorOptions, GroupCoordinator};
 use botmesh::group::{ExecuteError, Group, Unavailable};
-use botmesh::machine::{Command, LEVEL, Reply, SessionKind};
+use botmesh::machine::{Command, LEVEL, Program, Reply, SessionKind};
 use botmesh::raft::{Node, NodeOptions, Role, Secret, Start};
 use botmesh::remote::RemoteGroup;
 use botmesh::store::{Feature, GroupStore, Store};
@@ -90,7 +90,7 @@ async fn du1_a_new_cluster_supports_durable_steps_for_its_first_message() {
         .on(Route::Any, async |ctx| Ok(ctx.reply("Hello.").await?));
     let bot = bot.build().await.unwrap();
     bot.start().await.unwrap();
-    assert!(store.supports(Feature::DurableSteps));
+    assert!(store.supports(Feature::DurableSteps) && store.supports(Feature::Version11));
     people.user("ann").says("hi").await.hears("Hello.").await;
     n1.stop().await;
 }
@@ -123,7 +123,7 @@ async fn du1_an_old_learner_delays_durable_steps_and_a_running_bot_needs_no_rest
     n2.node.barrier(n2.node.clock().now() + PATIENCE).await.unwrap();
     n2.stop().await;
     let n2 = Embedded::start(root.path(), "n2", Start::Member, LEVEL).await;
-    until("protocol version 10", || n1.node.command_level() == LEVEL).await;
+    until("the newest protocol version", || n1.node.command_level() == LEVEL).await;
     until("durable steps", || store.supports(Feature::DurableSteps)).await;
     assert_eq!(bot.incarnation(), Some(session));
     n2.stop().await;
@@ -151,7 +151,8 @@ async fn du1_du2_an_old_remote_bot_delays_durable_steps_and_is_rejected_afterwar
     let ExecuteError::NotExecuted(Unavailable::NotServing { why }) = rejected else {
         panic!("{rejected:?}");
     };
-    assert!(why.contains("protocol version 10") && why.contains("rebuild the bot"), "{why}");
+    let needs = format!("protocol version {LEVEL}");
+    assert!(why.contains(&needs) && why.contains("rebuild the bot"), "{why}");
     let http = open_undeclared(&store, SessionKind::Remote).await;
     assert!(matches!(http, Ok(Reply::Session { .. })), "{http:?}");
 
@@ -165,6 +166,26 @@ async fn du1_du2_an_old_remote_bot_delays_durable_steps_and_is_rejected_afterwar
     plain.open().await.unwrap();
     let old = open_undeclared(&locks, SessionKind::Replica).await;
     assert!(matches!(old, Ok(Reply::Session { .. })), "{old:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn du1_du2_a_bot_of_version_10_delays_version_11_and_is_rejected_afterwards() {
+    let cluster = Cluster::start(Options::nodes(1)).await;
+    let store = connect(&cluster, "shop").await;
+    let _first = open_bot(&connect(&cluster, "other").await).await;
+    let old = SessionKind::DeclaredReplica(Program { level: 10, is_bot: true });
+    let Ok(Reply::Session { session, .. }) = open_undeclared(&store, old).await else {
+        panic!("the old bot has no session");
+    };
+    let _bot = open_bot(&store).await;
+    until("durable steps", || store.supports(Feature::DurableSteps)).await;
+    assert!(!store.supports(Feature::Version11));
+
+    let deadline = store.group().clock().now() + PATIENCE;
+    store.group().execute(Command::CloseSession { session }, deadline).await.unwrap();
+    until("protocol version 11", || store.supports(Feature::Version11)).await;
+    let rejected = open_undeclared(&store, old).await.unwrap_err().to_string();
+    assert!(rejected.contains("protocol version 11"), "{rejected}");
 }
 
 #[test]

@@ -158,6 +158,12 @@ impl Services {
         self.durable && self.store.supports(crate::store::Feature::DurableSteps)
     }
 
+    /// Returns `true` if every node and every bot of the namespace supports protocol version 11.
+    #[allow(dead_code)]
+    pub(crate) fn has_version_11(&self) -> bool {
+        self.store.supports(crate::store::Feature::Version11)
+    }
+
     /// Loads a file that somebody sent in a chat.
     pub(crate) async fn load_file(
         &self,
