@@ -4,6 +4,7 @@ mod attachment;
 mod check;
 mod choices;
 mod formatting;
+mod markdown;
 
 use self::check::check;
 use super::bound::Bound;
@@ -12,7 +13,7 @@ use super::kind::Kind;
 use super::platform::{Platform, Support};
 use super::run::Run;
 use super::said::{Change, Contact, Content, Location};
-use super::split::split;
+use super::split::{split, split_markdown};
 
 /// Converts content into a sequence of messages that `platform` supports.
 ///
@@ -52,6 +53,8 @@ pub fn fit(content: &Content, platform: &Platform) -> Result<Vec<Content>, Conte
         return Ok(vec![content]);
     }
     let links = content.runs.iter().filter_map(|run| run.link.as_ref());
+    // A model's overlong URL must not cost the whole answer.
+    let links = links.filter(|_| !content.is_markdown());
     let longest_url = links.max_by_key(|url| url.len()).cloned().unwrap_or_default();
     Fitting { platform, content: content.clone(), below: Vec::new(), longest_url }.fit()
 }
@@ -118,10 +121,16 @@ impl Fitting<'_> {
             }
         }
         drop_invalid_quote(&mut self.content, self.platform);
-        if !self.shows(Kind::Markup) {
-            self.content.runs = plain_runs(&self.content);
+        let (marked, is_markdown) = (self.shows(Kind::Markup), self.content.is_markdown());
+        if !marked && is_markdown {
+            self.content.runs = markdown::with_urls(std::mem::take(&mut self.content.runs));
+        } else if !marked {
+            (self.content.runs, self.content.markdown) = (plain_runs(&self.content), None);
         }
         formatting::spell_out_links(&mut self.content, self.platform);
+        if is_markdown {
+            markdown::disarm_mentions(&mut self.content.runs, marked);
+        }
         self.attachment()?;
         self.place_and_contact_as_text();
         self.tidy_list();
@@ -185,8 +194,20 @@ impl Fitting<'_> {
 
     fn parts(mut self) -> Result<Vec<Content>, ContentError> {
         let marked = self.platform.support(Kind::Markup) == Some(Support::Native);
+        // The Markdown describes a message only if nothing is added to it or split off.
+        let is_whole = self.below.is_empty() && self.platform.text.is_none();
+        let source = self.content.is_markdown().then(|| self.content.markdown.take());
+        let source = source.map(|source| source.filter(|_| is_whole).unwrap_or_default());
+        let entities_max = self.platform.rules.entities_max();
+        let split = |runs: &[Run], bound, marked| match source {
+            Some(_) => {
+                let parts = split_markdown(runs, bound, marked, entities_max).into_iter();
+                parts.map(markdown::trimmed).filter(|part| !part.is_empty()).collect()
+            }
+            None => split(runs, bound, marked),
+        };
         let mut said = self.said();
-        if !marked {
+        if !marked && source.is_none() {
             // There is nothing that it has to be kept from.
             said.iter_mut().for_each(|run| run.by_hand = true);
         }
@@ -233,6 +254,9 @@ impl Fitting<'_> {
             }
         }
         parts.extend(texts);
+        if let Some(source) = &source {
+            parts.iter_mut().for_each(|part| markdown::finish(part, source, marked));
+        }
         if pressed {
             // What is pressed hangs on a message that says something.
             let needs_text = self.platform.pressed.is_some() || list.is_some();

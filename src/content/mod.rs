@@ -25,6 +25,7 @@ mod file_details;
 mod file_type;
 mod fit;
 mod kind;
+mod markdown;
 mod markup;
 mod media;
 mod part;

@@ -29,6 +29,12 @@ pub(crate) trait Rules: Debug + Send + Sync + RefUnwindSafe {
         runs.len()
     }
 
+    /// Returns how many entities a message can have, if the platform receives formatting as entities
+    /// beside the text. Formatting then does not count toward the length.
+    fn entities_max(&self) -> Option<usize> {
+        None
+    }
+
     /// Returns `true` if formatted text can link to `url`.
     fn accepts_text_link(&self, _url: &str) -> bool {
         true

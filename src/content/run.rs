@@ -26,6 +26,27 @@ pub struct Run {
     /// `false`, markup characters are escaped.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub by_hand: bool,
+    // Only Markdown sets the remaining fields. A provider or an earlier release can ignore them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) strikethrough: bool,
+    /// Whether the text is in a block quote.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) quote: bool,
+    /// The level of the heading that the text is in, or 0.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) heading: u8,
+    /// The language of the code block that the text is. It is empty if the language is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) block: Option<String>,
+    /// Whether the text is the `>` or `~` that stands in for a quote or a strikethrough. A provider
+    /// that shows both omits it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) fallback: bool,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
+fn is_zero(level: &u8) -> bool {
+    *level == 0
 }
 
 impl Run {
@@ -46,11 +67,13 @@ impl Run {
 
     /// This text, shown as this run is.
     pub(crate) fn with(&self, text: impl Into<String>) -> Self {
-        Self { text: text.into(), ..self.clone() }
+        Self { text: text.into(), link: self.link.clone(), block: self.block.clone(), ..*self }
     }
 
     pub(crate) fn looks_like(&self, other: &Self) -> bool {
         (self.bold, self.italic, self.code, &self.link, self.by_hand)
             == (other.bold, other.italic, other.code, &other.link, other.by_hand)
+            && (self.strikethrough, self.quote, self.heading, &self.block, self.fallback)
+                == (other.strikethrough, other.quote, other.heading, &other.block, other.fallback)
     }
 }

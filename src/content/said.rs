@@ -20,6 +20,9 @@ pub struct Content {
     /// The text as formatted spans. Empty for plain text.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub runs: Vec<Run>,
+    /// The Markdown that the runs come from. It is empty if they are only a part of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) markdown: Option<String>,
     /// An attached image, recording or other file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub media: Option<Media>,
@@ -282,8 +285,8 @@ impl Content {
     /// Sets the caption of an attachment, or the fallback text of a template or native payload.
     #[must_use]
     pub fn caption(self, text: impl Into<Content>) -> Self {
-        let Content { text, runs, .. } = text.into();
-        Self { text, runs, ..self }
+        let Content { text, runs, markdown, .. } = text.into();
+        Self { text, runs, markdown, ..self }
     }
 
     /// Adds buttons, given as titles or [`Button`]s.
@@ -411,6 +414,7 @@ impl Content {
         let Self {
             text: _,
             runs,
+            markdown: _,
             media,
             location,
             contact,

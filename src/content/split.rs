@@ -15,6 +15,10 @@ use super::run::Run;
 
 /// The most characters that markup adds at a line break: WhatsApp's `*` and `_` do not span lines.
 const LINE_COST: usize = 4;
+/// The most bytes of URLs in one message's entities. Telegram limits their size, but does not document the limit.
+const ENTITY_URL_BYTES_MAX: usize = 4_096;
+/// The most characters that the quote, heading and strikethrough around a link take.
+const LINK_MARGIN: usize = 16;
 
 struct Splitter<'a> {
     text: &'a str,
@@ -26,20 +30,63 @@ struct Splitter<'a> {
     bound: Bound,
     /// Whether markup and escapes count toward the platform's limit.
     marked: bool,
+    /// The most entities in a part, if the platform limits them.
+    entities_max: Option<usize>,
 }
 
 /// Splits a text into parts of at most this length.
 pub(crate) fn split(runs: &[Run], bound: Bound, marked: bool) -> Vec<Vec<Run>> {
     let runs = &*if marked { with_long_links_as_text(runs, bound) } else { Cow::Borrowed(runs) };
+    let marked = marked && !runs.iter().all(|run| run.by_hand && run.is_plain());
+    parts(runs, stretches(runs, bound, marked), bound, marked, None)
+}
+
+/// Splits the runs of a Markdown text, in which no character is markup (guarantee AM4).
+///
+/// A part depends only on the text up to its length limit, so it stays the same if more text is appended.
+pub(crate) fn split_markdown(
+    runs: &[Run],
+    bound: Bound,
+    marked: bool,
+    entities_max: Option<usize>,
+) -> Vec<Vec<Run>> {
+    let marked = marked && entities_max.is_none();
+    // A link that may have to be cut becomes text.
+    let whole = |run: &Run| match &run.link {
+        Some(url)
+            if marked
+                && marks_cost(run) + 2 * bound.unit.len(&run.text) + LINK_MARGIN > bound.max =>
+        {
+            let text = if *url == run.text { url.clone() } else { format!("{} ({url})", run.text) };
+            Run { link: None, ..run.with(text) }
+        }
+        _ => run.clone(),
+    };
+    let runs: Vec<Run> = runs.iter().map(whole).collect();
+    parts(&runs, stretches(&runs, bound, true), bound, marked, entities_max)
+}
+
+fn parts(
+    runs: &[Run],
+    enclosed: Vec<Enclosed>,
+    bound: Bound,
+    marked: bool,
+    entities_max: Option<usize>,
+) -> Vec<Vec<Run>> {
     let text: String = runs.iter().map(|run| run.text.as_str()).collect();
     let mut starts = Vec::with_capacity(runs.len());
     runs.iter().fold(0, |at, run| {
         starts.push(at);
         at + run.text.len()
     });
-    let marked = marked && !runs.iter().all(|run| run.by_hand && run.is_plain());
-    let enclosed = stretches(runs, bound, marked);
-    Splitter { text: &text, runs, starts: &starts, enclosed, bound, marked }.parts()
+    Splitter { text: &text, runs, starts: &starts, enclosed, bound, marked, entities_max }.parts()
+}
+
+/// Returns the most characters that the markup of a run's strikethrough, heading and language takes.
+fn markdown_cost(run: &Run) -> usize {
+    let heading = if run.heading > 0 { "### ".len() } else { 0 };
+    let strikethrough = if run.strikethrough { "~~~~".len() } else { 0 };
+    heading + strikethrough + run.block.as_ref().map_or(0, String::len)
 }
 
 /// Returns the most characters that a run's markup takes. A renderer may percent-encode parts of the URL.
@@ -84,7 +131,7 @@ fn stretches(runs: &[Run], bound: Bound, marked: bool) -> Vec<Enclosed> {
         }
         let first = &same[0];
         if first.link.is_some() || first.code {
-            let is_block = first.code && first.text.contains('\n');
+            let is_block = first.code && (first.block.is_some() || first.text.contains('\n'));
             found.push(Enclosed::bare(start..by_hand.len(), is_block));
         }
     }
@@ -132,20 +179,34 @@ impl Splitter<'_> {
     /// Returns the end of the longest part that starts at `from` and fits. It has at least one character.
     fn fits(&self, from: usize, used: usize) -> usize {
         let mut run = self.starts.partition_point(|start| *start <= from).saturating_sub(1);
-        let (mut used, mut entered) = (used, false);
+        // A part that starts inside a quote repeats its `> `.
+        let mut used = used + if self.marked && self.runs[run].quote { 2 } else { 0 };
+        let (mut entered, mut entities, mut url_bytes) = (false, 0, 0);
         for (at, character) in self.text[from..].char_indices() {
             let at = from + at;
             while self.starts.get(run + 1).is_some_and(|next| *next <= at) {
                 (run, entered) = (run + 1, false);
             }
             used += self.bound.unit.of(character);
+            if let Some(max) = self.entities_max.filter(|_| !entered) {
+                let Run { bold, italic, code, strikethrough, quote, ref link, .. } = self.runs[run];
+                let starts_quote = quote && (at == from || !self.runs[run - 1].quote);
+                let all = [bold, italic, code, strikethrough, starts_quote, link.is_some()];
+                entities += all.into_iter().filter(|on| *on).count();
+                url_bytes += link.as_ref().map_or(0, String::len);
+                if (entities > max || url_bytes > ENTITY_URL_BYTES_MAX) && at > from {
+                    return at;
+                }
+            }
             if self.marked {
                 let run = &self.runs[run];
-                used += usize::from(character.is_ascii_punctuation() && !run.by_hand);
+                let is_escaped = !run.by_hand && run.block.is_none();
+                used += usize::from(character.is_ascii_punctuation() && is_escaped);
+                used += if entered { 0 } else { markdown_cost(run) };
                 used += if character == '\n' && (run.bold || run.italic) { LINE_COST } else { 0 };
                 used += if entered || run.is_plain() { 0 } else { marks_cost(run) };
-                entered = true;
             }
+            entered = true;
             if used > self.bound.max && at > from {
                 return at;
             }
@@ -256,6 +317,11 @@ impl Splitter<'_> {
     /// Returns the last grapheme boundary after `from` and up to `most`, or `most` if there is none.
     fn whole_character(&self, from: usize, most: usize) -> usize {
         let text = &self.text[from..];
+        // The rest of an email address would be a mention.
+        let is_address = self.text[most..].starts_with('@')
+            && most > from + 1
+            && self.text.as_bytes()[most - 1].is_ascii_alphanumeric();
+        let most = most - usize::from(is_address);
         let mut cursor = GraphemeCursor::new(most - from, text.len(), true);
         if cursor.is_boundary(text, 0) == Ok(true) {
             return most;

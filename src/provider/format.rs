@@ -3,11 +3,51 @@
 //! What is in a run was text when it was said, and is text here: every sign that would be a mark is kept
 //! from being one (guarantee O4).
 
-use crate::content::Run;
+#[cfg(any(feature = "discord", feature = "meta", feature = "whatsapp-web"))]
+mod markdown;
+
+use crate::content::{Content, Run};
+
+/// Returns a message's text for Discord.
+#[cfg(feature = "discord")]
+pub(crate) fn for_discord(content: &Content) -> String {
+    match content.is_markdown() {
+        true => discord(&markdown::discord(&content.runs, has_embed(content))),
+        false => discord(&content.as_runs()),
+    }
+}
+
+/// Returns `true` if a message on Discord embeds an image. Suppressing its link previews would hide the image too.
+#[cfg(feature = "discord")]
+pub(crate) fn has_embed(content: &Content) -> bool {
+    content.media.as_ref().is_some_and(|media| media.url.is_some())
+}
+
+/// Returns a message's text for WhatsApp.
+#[cfg(any(feature = "meta", feature = "whatsapp-web"))]
+pub(crate) fn for_whatsapp(content: &Content) -> String {
+    match content.is_markdown() {
+        true => whatsapp(&markdown::whatsapp(&content.runs)),
+        false => whatsapp(&content.as_runs()),
+    }
+}
+
+/// Returns a message's text as an HTML document, or `None` if it has no formatting.
+#[cfg(feature = "email")]
+pub(crate) fn for_email(content: &Content) -> Option<String> {
+    match content.to_html() {
+        Some(body) => {
+            let body =
+                body.replace("<table>", r#"<table border="1" cellpadding="4" cellspacing="0">"#);
+            Some(format!("<!doctype html><html><body>{body}</body></html>"))
+        }
+        None => content.runs.iter().any(|run| !run.is_plain()).then(|| html(&content.runs)),
+    }
+}
 
 /// For Discord: its Markdown. A text goes out as its author wrote it, Markdown and all.
 #[cfg(feature = "discord")]
-pub(crate) fn discord(runs: &[Run]) -> String {
+fn discord(runs: &[Run]) -> String {
     let mut text = String::new();
     for run in runs {
         let shown = discord_run(run);
@@ -82,7 +122,7 @@ fn discord_url(url: &str) -> String {
 /// For WhatsApp: its own marks, which count at the edge of a word only, and of which none can be escaped. So
 /// there a sign that looks the same stands for them.
 #[cfg(any(feature = "meta", feature = "whatsapp-web"))]
-pub(crate) fn whatsapp(runs: &[Run]) -> String {
+fn whatsapp(runs: &[Run]) -> String {
     let mut text = String::new();
     for same in runs.chunk_by(|a, b| a.link == b.link) {
         text.extend(same.iter().map(whatsapp_run));
@@ -112,7 +152,7 @@ fn whatsapp_run(run: &Run) -> String {
 
 /// For mail: HTML.
 #[cfg(feature = "email")]
-pub(crate) fn html(runs: &[Run]) -> String {
+fn html(runs: &[Run]) -> String {
     let mut html = String::from("<!doctype html><html><body><p>");
     for run in runs {
         let mut text = html_text(&run.text);

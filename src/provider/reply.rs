@@ -135,6 +135,7 @@ impl FullReply {
             return Self { reply, more: Map::new() };
         };
         more.remove("text");
+        more.extend(content.to_html().map(|html| ("html".to_owned(), html.into())));
         if let Some(token) = more.remove("question") {
             add_token(&mut more, &token);
         }

@@ -88,7 +88,7 @@ pub(crate) fn post(id: String, chat: ChatKey, content: &Content) -> Message {
 /// Checks that a post of `content` fits into the journal, also if it is posted later.
 pub(crate) fn check_size(chat: &ChatKey, content: &Content) -> Result<(), DeliverError> {
     // A post has up to three copies of the text, and JSON needs up to six bytes for each byte.
-    if content.text.len() < VALUE_BYTES_MAX / 32 {
+    if content.text.len() < VALUE_BYTES_MAX / 32 && !content.is_markdown() {
         return Ok(());
     }
     admit(&post("post".to_owned(), chat.clone(), content)).map(drop)

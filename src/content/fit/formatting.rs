@@ -15,8 +15,9 @@ pub(super) fn spell_out_links(content: &mut Content, platform: &Platform) {
         let ends = given.peek().is_none_or(|next| next.link != run.link);
         let url = run.link.take_if(|url| is_rejected(url));
         let url = url.filter(|url| ends && !run.text.contains(url.as_str()));
+        let quote = run.quote;
         runs.push(run);
-        runs.extend(url.map(|url| Run::plain(format!(" ({url})"))));
+        runs.extend(url.map(|url| Run { quote, ..Run::plain(format!(" ({url})")) }));
     }
     let spelled_out = Content::runs(runs);
     (content.text, content.runs) = (spelled_out.text, spelled_out.runs);

@@ -11,6 +11,8 @@ use crate::provider::format;
 
 /// How many buttons stand side by side.
 const BESIDE: usize = 5;
+/// The message flag that turns off link previews.
+const SUPPRESS_EMBEDS: u32 = 1 << 2;
 
 /// What Discord takes. Of media it shows pictures by their address; other files are links, which it
 /// unfolds by itself.
@@ -42,11 +44,14 @@ pub(crate) fn payload<'a>(body: &'a Value, content: &Content) -> Payload<'a> {
 /// A message as it is sent. It pings nobody: what users write may be in it.
 pub(crate) fn body(content: &Content) -> Value {
     let mut body = json!({
-        "content": format::discord(&content.as_runs()),
+        "content": format::for_discord(content),
         "allowed_mentions": { "parse": [] },
     });
     if let Some(url) = content.media.as_ref().and_then(|media| media.url.as_ref()) {
         body["embeds"] = json!([{ "image": { "url": url } }]);
+    }
+    if content.is_markdown() && !format::has_embed(content) {
+        body["flags"] = SUPPRESS_EMBEDS.into();
     }
     if !content.buttons.is_empty() {
         let row = |buttons: &[Button]| {

@@ -103,11 +103,12 @@ impl Email {
         }
         let plain = || SinglePart::plain(content.text.clone());
         // Who reads no HTML reads where links lead.
+        let html = format::for_email(content);
         let both = || {
             let text = Content { media: None, ..content.clone() }.to_text();
-            MultiPart::alternative_plain_html(text, format::html(&content.runs))
+            MultiPart::alternative_plain_html(text, html.clone().unwrap_or_default())
         };
-        let marked = content.runs.iter().any(|run| !run.is_plain());
+        let marked = html.is_some();
         let mail = match content.media.as_ref().and_then(|one| Some((one, one.bytes()?))) {
             Some((media, bytes)) => {
                 let kind = ContentType::parse(media.mime());

@@ -209,7 +209,7 @@ fn whatsapp(delivery: &Delivery, content: &Content, user: &str) -> Value {
 }
 
 fn whatsapp_object(content: &Content) -> (&'static str, Value) {
-    let text = format::whatsapp(&content.as_runs());
+    let text = format::for_whatsapp(content);
     if let Some(template) = &content.template {
         let parameter = |text: &String| json!({ "type": "text", "text": text });
         let parameters: Vec<Value> = template.parameters.iter().map(parameter).collect();

@@ -34,6 +34,10 @@ impl Rules for TelegramRules {
         runs.iter().take_while(fits).count()
     }
 
+    fn entities_max(&self) -> Option<usize> {
+        Some(ENTITIES_MAX)
+    }
+
     fn accepts_text_link(&self, url: &str) -> bool {
         url.starts_with("tg://") || self.accepts_link_button(url)
     }

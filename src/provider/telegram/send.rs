@@ -194,9 +194,13 @@ fn what(content: &Content) -> (String, Value) {
         let body = json!({ "phone_number": contact.phone, "first_name": contact.name });
         return ("sendContact".to_owned(), body);
     }
-    let entities = entities(&content.runs);
+    let (text, entities) = (text(content), entities(&content.runs));
     let Some(media) = &content.media else {
-        let mut body = json!({ "text": content.text });
+        let mut body = json!({ "text": text });
+        if content.is_markdown() {
+            // To build a preview, Telegram would request the URL and whatever data is in it.
+            body["link_preview_options"] = json!({ "is_disabled": true });
+        }
         if !entities.is_empty() {
             body["entities"] = entities.into();
         }
@@ -205,8 +209,8 @@ fn what(content: &Content) -> (String, Value) {
     let (method, field) = method(media);
     let attached = || media.bytes().map(|_| format!("attach://{ATTACHED}"));
     let mut body = json!({ field: media.id.clone().or_else(attached).or(media.url.clone()) });
-    if !content.text.is_empty() {
-        body["caption"] = content.text.clone().into();
+    if !text.is_empty() {
+        body["caption"] = text.into();
     }
     if !entities.is_empty() {
         body["caption_entities"] = entities.into();
@@ -225,12 +229,46 @@ fn method(media: &Media) -> (&'static str, &'static str) {
     }
 }
 
+/// Returns the text without the characters that stand in for entities.
+fn text(content: &Content) -> String {
+    if !content.is_markdown() {
+        return content.text.clone();
+    }
+    // `as_link` appends to the text.
+    let covered: usize = content.runs.iter().map(|run| run.text.len()).sum();
+    let runs = content.runs.iter().filter(|run| !run.fallback).map(|run| run.text.as_str());
+    runs.chain(content.text.get(covered..)).collect()
+}
+
 /// What is marked in a text, counted as Telegram does: in UTF-16.
 fn entities(runs: &[Run]) -> Vec<Value> {
     let (mut at, mut entities) = (0, Vec::new());
-    for run in runs {
+    // The position of the open quote in the text, and of its entity.
+    let mut quote: Option<(usize, usize)> = None;
+    for run in runs.iter().filter(|run| !run.fallback) {
         let length = Unit::Utf16.len(&run.text);
-        for (on, kind) in [(run.bold, "bold"), (run.italic, "italic"), (run.code, "code")] {
+        quote = quote.filter(|_| run.quote);
+        if run.quote && quote.is_none() {
+            quote = Some((at, entities.len()));
+            entities.push(json!({ "type": "blockquote", "offset": at }));
+        }
+        if let Some((start, index)) = quote {
+            entities[index]["length"] = (at + length - start).into();
+        }
+        if let Some(language) = &run.block {
+            let mut block = json!({ "type": "pre", "offset": at, "length": length });
+            if !language.is_empty() {
+                block["language"] = language.as_str().into();
+            }
+            entities.push(block);
+        }
+        let code = run.code && run.block.is_none();
+        for (on, kind) in [
+            (run.bold, "bold"),
+            (run.italic, "italic"),
+            (run.strikethrough, "strikethrough"),
+            (code, "code"),
+        ] {
             if on {
                 entities.push(json!({ "type": kind, "offset": at, "length": length }));
             }

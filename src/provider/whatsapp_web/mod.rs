@@ -257,7 +257,7 @@ impl Provider for WhatsAppWeb {
         content: &Content,
         _lease: &SendLease,
     ) -> Result<SentId, SendError> {
-        self.outbound.send(delivery, format::whatsapp(&content.as_runs())).await
+        self.outbound.send(delivery, format::for_whatsapp(content)).await
     }
 
     async fn load_file(

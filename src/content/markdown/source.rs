@@ -1,0 +1,43 @@
+//! Prepares Markdown for the parser, and cleans the text that the parser returns.
+
+use pulldown_cmark::{Options, Parser};
+
+use crate::content::characters::is_punctuation;
+
+/// A noncharacter that the parser treats as a letter. It never reaches the output.
+pub(super) const FILLER: char = '\u{fdd0}';
+
+pub(super) fn parser(prepared: &str) -> Parser<'_> {
+    let options =
+        Options::ENABLE_TABLES | Options::ENABLE_STRIKETHROUGH | Options::ENABLE_TASKLISTS;
+    Parser::new_ext(prepared, options)
+}
+
+/// Normalizes line endings, and lets `**` and `~~` work between punctuation and a letter.
+///
+/// CommonMark requires a space there, which Chinese, Japanese and Korean text does not have:
+/// `**注意：**这是`. A [`FILLER`] on the side of the punctuation lifts that requirement.
+pub(super) fn prepared(source: &str) -> String {
+    let source = source.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+    let is_sign = |c: char| c != '\\' && (c.is_ascii_punctuation() || is_punctuation(c));
+    let (mut prepared, mut rest) = (String::with_capacity(source.len()), source.as_str());
+    while let Some(at) = rest.find(['*', '~']) {
+        prepared += &rest[..at];
+        let after = rest[at..].trim_start_matches(char::from(rest.as_bytes()[at]));
+        let marks = &rest[at..rest.len() - after.len()];
+        let (left, right) = (prepared.chars().next_back(), after.chars().next());
+        let (left, right) = (left.unwrap_or(' '), right.unwrap_or(' '));
+        let applies = marks.len() > 1 && (!left.is_ascii() || !right.is_ascii() || left == ':');
+        prepared.extend((applies && is_sign(left) && right.is_alphanumeric()).then_some(FILLER));
+        prepared += marks;
+        prepared.extend((applies && left.is_alphanumeric() && is_sign(right)).then_some(FILLER));
+        rest = after;
+    }
+    prepared + rest
+}
+
+/// Removes fillers and control characters, which a terminal would interpret.
+pub(super) fn visible(text: &str) -> String {
+    let stays = |c: &char| *c != FILLER && (!c.is_control() || matches!(c, '\n' | '\t'));
+    text.chars().filter(stays).collect()
+}
