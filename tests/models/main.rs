@@ -5,4 +5,5 @@
 mod check;
 mod few;
 mod lease;
+mod takeover;
 mod turns;
