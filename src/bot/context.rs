@@ -142,8 +142,11 @@ impl Ctx {
     ///
     /// Call it during long-running work. Methods such as [`reply`](Self::reply) make this check
     /// themselves.
+    ///
+    /// If the replica is paused because it cannot confirm that no other replica has taken over, the method blocks until
+    /// that is known. On a single-threaded runtime, it returns an error instead.
     pub fn check(&self) -> Result<(), ReplyError> {
-        self.scope.check().map_err(|reason| self.scope.lost_reply(reason))
+        self.scope.confirm().map_err(|reason| self.scope.lost_reply(reason))
     }
 
     /// Sends text or other [`Content`] to the current chat. Replies are delivered in order.

@@ -94,6 +94,10 @@ macro_rules! pass_on {
                 let $this = self;
                 $inner.close().await
             }
+            fn takeover(&self) -> Option<super::Takeover> {
+                let $this = self;
+                $inner.takeover()
+            }
             fn declare_bot(&self) {
                 let $this = self;
                 $inner.declare_bot();

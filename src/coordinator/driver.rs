@@ -23,9 +23,10 @@ use tokio::sync::mpsc;
 use super::duplicate_ids::Namesakes;
 use super::error::{CoordinationError, CoordinatorEvent, LostReason};
 use super::lease::{Lease, Returned};
+use super::permit::PermitState;
 use super::session::Session;
 use super::shared::{CoordinatorState, Phase};
-use super::{outboxes, program};
+use super::{outboxes, permit_renewal, program};
 use crate::clock::BootInstant;
 use crate::group::{SessionEvent, SessionEvents, Unavailable, read_session};
 use crate::machine::{
@@ -169,8 +170,9 @@ async fn open_once(shared: &Arc<CoordinatorState>) -> Result<Opened, String> {
     };
     let length = Duration::from_millis(lease_ms);
     let events = shared.group.wakeups().session(incarnation);
-    let (lease, returned) =
-        Lease::new(incarnation, shared.clock.clone(), sent + (length - margin(length)));
+    let permit = PermitState::new(shared.clock.clone(), shared.takeover.delays.clone());
+    let until = sent + (length - margin(length));
+    let (lease, returned) = Lease::new(incarnation, shared.clock.clone(), until, permit);
     let how = *shared.sticky.borrow();
     let (session, orphans, stranded) =
         Session::new(lease, shared.group.clone(), shared.journaled.clone(), how);
@@ -201,6 +203,7 @@ async fn serve(shared: &Arc<CoordinatorState>, opened: Opened, namesakes: &mut N
             () = shared.asked_to_close() => None,
             reason = session.lease.lost() => Some(reason),
             reason = watch_over(shared, &session) => Some(reason),
+            never = permit_renewal::run(shared, &session.lease) => match never {},
             reason = dispatch(shared, &session, events) => Some(reason),
             reason = renew(shared, &session, lease, sent, namesakes) => Some(reason),
             () = give_back(shared, &session, lease, returned, orphans) => Some(LostReason::Expired),
@@ -220,6 +223,9 @@ async fn serve(shared: &Arc<CoordinatorState>, opened: Opened, namesakes: &mut N
         }
         return After::Stop;
     };
+    if reason == LostReason::Expired {
+        permit_renewal::session_expired(shared, &session.lease);
+    }
     tracing::warn!(prefix = %shared.prefix, %incarnation, ?reason, "session lost; opening a new one");
     shared.enter(Phase::Opening);
     shared.tell(CoordinatorEvent::Lost { incarnation, reason });

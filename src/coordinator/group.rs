@@ -11,10 +11,11 @@ use tokio::task::JoinHandle;
 use super::error::{CoordinationError, CoordinatorEvent, LostReason};
 use super::guards::{Lead, Ticket, Turn};
 use super::options::{CoordinatorOptions, Sticky};
+use super::permit::OFF;
 use super::session::Journaled;
 use super::shared::{CoordinatorState, PAUSE, Phase};
 use super::worker_liveness::WorkerLiveness;
-use super::{Coordinator, JournaledTurn, driver, fenced, held_message};
+use super::{Coordinator, JournaledTurn, Takeover, driver, fenced, held_message};
 use crate::clock::{BootInstant, Clock};
 use crate::group::{ExecuteError, Group, Unavailable, look, read_session};
 use crate::machine::{Admission, Admit, Command, Interruptions, QueueKind, Reply};
@@ -160,6 +161,10 @@ impl Coordinator for GroupCoordinator {
         self.shared.is_bot.send_replace(true);
     }
 
+    fn takeover(&self) -> Option<Takeover> {
+        Some(Takeover(self.shared.clone()))
+    }
+
     async fn take_ticket(&self, key: &ChatKey) -> Result<Ticket, CoordinationError> {
         let queue = self.shared.queue(QueueKind::Turn, key.canonical());
         let deadline = self.shared.until_patience_ends();
@@ -176,10 +181,19 @@ impl Coordinator for GroupCoordinator {
         ticket: &mut Ticket,
         until: BootInstant,
     ) -> Result<Turn, CoordinationError> {
+        let is_gated = ticket.is_gated;
         let place = ticket.place();
-        let granted = tokio::select! {
+        let granted = async {
+            // This comes first, so that canceling the wait never drops a granted turn.
+            let guard = match is_gated {
+                true => None,
+                false => Some(place.lease.extend_wait(OFF).await?),
+            };
+            Ok((place.granted().await?, guard))
+        };
+        let (granted, guard) = tokio::select! {
             biased;
-            granted = place.granted() => {
+            granted = granted => {
                 let key = || place.queue.name.clone();
                 granted.map_err(|reason| CoordinationError::LeaseLost { key: key(), reason })?
             }
@@ -187,7 +201,7 @@ impl Coordinator for GroupCoordinator {
                 return Err(self.shared.unavailable(&place.queue, place.since).await);
             }
         };
-        Ok(ticket.granted(&granted))
+        Ok(ticket.granted(&granted).with_wait(guard))
     }
 
     async fn admit(&self, messages: Vec<Admit>) -> Result<Vec<Admission>, CoordinationError> {
@@ -314,25 +328,13 @@ impl Coordinator for GroupCoordinator {
         };
         let lost = |reason| CoordinationError::LeaseLost { key: name.to_owned(), reason };
         let granted = place.granted().await.map_err(lost)?;
-        Ok(Some(Lead::at(name, &place, granted.grant)))
+        let lead = Lead::at(name, &place, granted.grant);
+        lead.extend_wait(OFF).await.map_err(lost)?;
+        Ok(Some(lead))
     }
 
     async fn campaign(&self, name: &str) -> Result<Lead, CoordinationError> {
-        loop {
-            let queue = self.shared.queue(QueueKind::Lead, name);
-            let deadline = self.shared.until_patience_ends();
-            let mut place = match self.shared.take(queue, false, deadline).await {
-                Ok(Some(place)) => place,
-                Ok(None) => continue,
-                // A campaign waits as long as it takes.
-                Err(CoordinationError::Unavailable { .. }) => continue,
-                Err(fault) => return Err(fault),
-            };
-            // Lost with its session: campaign again under the next.
-            if let Ok(granted) = place.granted().await {
-                return Ok(Lead::at(name, &place, granted.grant));
-            }
-        }
+        self.shared.campaign(name, OFF).await
     }
 
     fn keep_turns(&self, how: Option<Sticky>) {

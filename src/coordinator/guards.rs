@@ -9,13 +9,15 @@
 //!   first makes it so, under the lock that a renewal has to take too (lease rule 8).
 //! * A guard's `Drop` neither spawns nor blocks: it tells the session's task, which releases.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
 use super::error::{CoordinationError, LostReason};
 use super::lease::{Lease, Returned, Revoked, Revoker, revoke};
+use super::permit::{Permit, WaitGuard};
 use super::queue_position::{Granted, QueuePosition};
 use super::session::{LocalTicket, Session};
 use super::sticky::StickyHandle;
@@ -42,6 +44,8 @@ macro_rules! guard {
             released: AtomicBool,
             // Where it may stay when its work is done (guarantee B10).
             home: Option<StickyHandle>,
+            // Delays or prevents a takeover of the session while this guard lives.
+            wait: OnceLock<WaitGuard>,
         }
 
         impl $name {
@@ -62,6 +66,7 @@ macro_rules! guard {
                     revoked: Arc::new(watch::channel(None).0),
                     released: AtomicBool::new(false),
                     home: None,
+                    wait: OnceLock::new(),
                 }
             }
 
@@ -103,6 +108,18 @@ macro_rules! guard {
                     return Err(reason);
                 }
                 self.lease.check()
+            }
+
+            /// Returns the permit that gates work under this lease.
+            pub(crate) fn permit(&self) -> Permit {
+                self.lease.permit()
+            }
+
+            /// Keeps the session's takeover wait at or above `minimum` while this guard lives.
+            pub(crate) async fn extend_wait(&self, minimum: Duration) -> Result<(), LostReason> {
+                let guard = self.lease.extend_wait(minimum).await?;
+                self.wait.get_or_init(|| guard);
+                Ok(())
             }
 
             /// Returns the deadline by which actions under this lease must finish. Each renewal
@@ -211,6 +228,11 @@ impl Turn {
         self.at_home(StickyHandle::none(said))
     }
 
+    pub(crate) fn with_wait(mut self, guard: Option<WaitGuard>) -> Self {
+        self.wait = guard.map_or_else(OnceLock::new, OnceLock::from);
+        self
+    }
+
     pub(crate) fn at_home(mut self, home: StickyHandle) -> Self {
         self.home = Some(home);
         self
@@ -301,11 +323,13 @@ impl Lead {
 pub struct Ticket {
     key: ChatKey,
     place: QueuePosition,
+    /// Whether the work under the turn is gated by the session's permit. If not, the turn prevents a takeover.
+    pub(crate) is_gated: bool,
 }
 
 impl Ticket {
     pub(crate) fn new(key: ChatKey, place: QueuePosition) -> Self {
-        Self { key, place }
+        Self { key, place, is_gated: false }
     }
 
     /// Returns the chat's key.

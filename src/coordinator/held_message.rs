@@ -3,6 +3,7 @@
 
 use super::error::LostReason;
 use super::guards::Turn;
+use super::permit::OFF;
 use super::shared::{CoordinatorState, PAUSE, Phase};
 use crate::group::read_session;
 use crate::machine::{Authority, Command, LEVEL_REASSIGN, Op, Refusal, Reply};
@@ -38,6 +39,12 @@ async fn tell(shared: &CoordinatorState, turn: &Turn, op: Op) -> Result<bool, Lo
 
 /// The message is about to be handled, though a process ended over it before.
 pub(crate) async fn begin(shared: &CoordinatorState, turn: &Turn) -> Result<(), LostReason> {
+    // If the handler is what makes replicas unresponsive, wrong suspicions must not use up the message's attempts.
+    let known =
+        read_session(&*shared.group, |reads| reads.interruptions(&shared.prefix, turn.ticket()));
+    if known.is_some_and(|known| known.times > 1 || known.left <= 1) {
+        turn.extend_wait(OFF).await?;
+    }
     let begin = Op::Begin { prefix: shared.prefix.clone(), ticket: turn.ticket() };
     match tell(shared, turn, begin).await? {
         true => Ok(()),

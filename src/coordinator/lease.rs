@@ -1,11 +1,13 @@
 //! The lease that every right depends on: until when it holds, and how its loss is told.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::error::{CoordinationError, LostReason};
+use super::permit::{Permit, PermitState, WaitGuard};
 use crate::clock::{BootInstant, Clock, ended};
 use crate::machine::QueueKey;
 use crate::types::{Fence, Incarnation, TicketId};
@@ -40,6 +42,7 @@ struct Shared {
     lost: watch::Sender<Option<LostReason>>,
     /// Where dropped guards go.
     returns: mpsc::UnboundedSender<Returned>,
+    permit: Arc<PermitState>,
 }
 
 #[derive(Debug)]
@@ -55,6 +58,7 @@ impl Lease {
         incarnation: Incarnation,
         clock: Arc<dyn Clock>,
         until: BootInstant,
+        permit: Arc<PermitState>,
     ) -> (Self, mpsc::UnboundedReceiver<Returned>) {
         let (returns, returned) = mpsc::unbounded_channel();
         let shared = Shared {
@@ -63,6 +67,7 @@ impl Lease {
             standing: Mutex::new(LeaseState { until, lost: None }),
             lost: watch::channel(None).0,
             returns,
+            permit,
         };
         (Self { shared: Arc::new(shared) }, returned)
     }
@@ -75,6 +80,23 @@ impl Lease {
     /// Whose it is.
     pub(crate) fn incarnation(&self) -> Incarnation {
         self.shared.incarnation
+    }
+
+    pub(crate) fn permit(&self) -> Permit {
+        Permit::Of(self.shared.permit.clone())
+    }
+
+    pub(crate) fn permit_state(&self) -> &PermitState {
+        &self.shared.permit
+    }
+
+    /// Returns once the session's takeover wait is at least `minimum`.
+    pub(crate) async fn extend_wait(&self, minimum: Duration) -> Result<WaitGuard, LostReason> {
+        tokio::select! {
+            biased;
+            guard = self.shared.permit.extend_wait(minimum) => Ok(guard),
+            reason = self.lost() => Err(reason),
+        }
     }
 
     /// The give-up instant.

@@ -33,6 +33,7 @@
 pub(crate) mod backends;
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;
+pub(crate) mod delays;
 pub(crate) mod driver;
 pub(crate) mod duplicate_ids;
 pub(crate) mod error;
@@ -44,11 +45,14 @@ pub(crate) mod held_message;
 pub(crate) mod lease;
 pub(crate) mod options;
 pub(crate) mod outboxes;
+pub(crate) mod permit;
+pub(crate) mod permit_renewal;
 pub(crate) mod program;
 pub(crate) mod queue_position;
 pub(crate) mod session;
 pub(crate) mod shared;
 pub(crate) mod sticky;
+pub(crate) mod takeover;
 #[cfg(test)]
 mod tests;
 pub(crate) mod worker_liveness;
@@ -66,6 +70,8 @@ pub use error::{CoordinationError, CoordinatorEvent, LostReason, UnavailableCaus
 pub use group::GroupCoordinator;
 pub use guards::{Lead, Ticket, Turn};
 pub use options::{CoordinatorOptions, Sticky};
+pub(crate) use permit::Permit;
+pub use takeover::{Takeover, TakeoverStats};
 pub use worker_liveness::WorkerLiveness;
 #[doc(hidden)]
 pub use worker_liveness::WorkerLiveness as Pulse;
@@ -123,6 +129,15 @@ pub trait Coordinator: Send + Sync + 'static {
     /// A cluster enables [`Feature::DurableSteps`](crate::store::Feature::DurableSteps) only in a namespace that has a
     /// bot, so a coordinator that wraps another must forward this method. The default does nothing.
     fn declare_bot(&self) {}
+
+    /// Returns this coordinator's support for takeovers. With the default, `None`, a replica's work fails over only when
+    /// its lease expires or its process is known to have exited.
+    ///
+    /// Turns and leader leases that you acquire through this trait keep the timing of the lease: the replica cannot be
+    /// taken over while it holds one.
+    fn takeover(&self) -> Option<Takeover> {
+        None
+    }
 
     /// Joins a chat's queue and returns the ticket.
     async fn take_ticket(&self, key: &ChatKey) -> Result<Ticket, CoordinationError>;

@@ -8,9 +8,11 @@ use tokio::sync::{broadcast, mpsc};
 
 use super::error::{CoordinationError, CoordinatorEvent, LostReason, UnavailableCause};
 use super::group_clock::GroupClock;
+use super::guards::Lead;
 use super::options::{CoordinatorOptions, Sticky};
 use super::queue_position::QueuePosition;
 use super::session::{Journaled, Session};
+use super::takeover::TakeoverState;
 use super::worker_liveness::WorkerLiveness;
 use crate::clock::{BootInstant, Clock};
 use crate::group::{
@@ -81,6 +83,7 @@ pub(crate) struct CoordinatorState {
     pub(crate) is_bot: crate::watch::Sender<bool>,
     /// Whether whoever takes the turns still does, where that was vouched for.
     pub(crate) worker: Mutex<Option<WorkerLiveness>>,
+    pub(crate) takeover: TakeoverState,
     /// Why the last question to the group had no answer.
     trouble: Mutex<Option<Unavailable>>,
 }
@@ -106,6 +109,7 @@ impl CoordinatorState {
             sticky: crate::watch::channel(None).0,
             is_bot: crate::watch::channel(false).0,
             worker: Mutex::default(),
+            takeover: TakeoverState::new(),
             trouble: Mutex::default(),
         };
         (shared, handed)
@@ -304,6 +308,31 @@ impl CoordinatorState {
                 _ = phase.changed() => {}
                 () = self.clock.sleep_until(deadline) => {
                     return Err(self.unavailable(queue, since).await);
+                }
+            }
+        }
+    }
+
+    /// Waits for a leader lease. While it is held, the session's takeover wait is at least `wait`.
+    pub(crate) async fn campaign(
+        &self,
+        name: &str,
+        wait: Duration,
+    ) -> Result<Lead, CoordinationError> {
+        loop {
+            let queue = self.queue(QueueKind::Lead, name);
+            let mut place = match self.take(queue, false, self.until_patience_ends()).await {
+                Ok(Some(place)) => place,
+                Ok(None) => continue,
+                // A campaign waits as long as it takes.
+                Err(CoordinationError::Unavailable { .. }) => continue,
+                Err(fault) => return Err(fault),
+            };
+            // Lost with its session: campaign again under the next.
+            if let Ok(granted) = place.granted().await {
+                let lead = Lead::at(name, &place, granted.grant);
+                if lead.extend_wait(wait).await.is_ok() {
+                    return Ok(lead);
                 }
             }
         }

@@ -24,14 +24,14 @@ use tokio::task::JoinHandle;
 
 use super::blobs::{BlobError, BlobId, Blobs, MemoryBlobs};
 use super::file_records::{self, FileKey};
-use super::{Deadlines, ExecuteError, Group, Unavailable, Wakeups};
+use super::{Deadlines, ExecuteError, Group, PermitAnswer, PermitLedger, Unavailable, Wakeups};
 use crate::clock::{BootInstant, Clock, SystemClock};
 use crate::machine::{
     Batch, BatchReply, ClientId, Command, Effect, LEVEL, LEVEL_DURABLE_STEPS, Limits, Machine,
     Reply,
 };
 use crate::task;
-use crate::types::{NodeId, Prefix};
+use crate::types::{Incarnation, NodeId, Prefix};
 
 /// An in-memory substitute for a cluster, within one process. Clones are handles to the same hub.
 ///
@@ -71,6 +71,7 @@ struct Inner {
 struct State {
     machine: Machine,
     deadlines: Deadlines,
+    permits: PermitLedger,
     /// Index of the last entry applied.
     index: u64,
     effects: Vec<Effect>,
@@ -139,6 +140,7 @@ impl MemoryHub {
         let state = State {
             machine,
             deadlines: Deadlines::new(),
+            permits: PermitLedger::default(),
             index: 0,
             effects: Vec::new(),
             next_deadline_ms: None,
@@ -189,7 +191,7 @@ impl Inner {
             commands: vec![command],
         };
         state.index += 1;
-        let State { machine, deadlines, index, effects, next_deadline_ms } = state;
+        let State { machine, deadlines, index, effects, next_deadline_ms, .. } = state;
         let reply = machine.apply(*index, &batch, effects);
         let effects = std::mem::take(effects);
         let before = std::mem::replace(next_deadline_ms, machine.next_deadline_ms());
@@ -212,6 +214,19 @@ impl Inner {
             self.apply(Command::ExpireSession { session, seq });
         }
         self.state.lock().deadlines.next_due()
+    }
+
+    /// Takes over unresponsive sessions, and returns when to check again.
+    fn take_over_due(&self) -> Option<BootInstant> {
+        let due = {
+            let State { machine, permits, .. } = &mut *self.state.lock();
+            permits.due(machine, self.clock.now(), Duration::ZERO)
+        };
+        for (session, command) in due.takeovers {
+            self.apply(command);
+            self.state.lock().permits.resolve(session);
+        }
+        due.next_check.map(|after| self.clock.now() + after)
     }
 
     /// Fires the deadlines of chats that are due, and returns when the next one is.
@@ -239,7 +254,7 @@ impl Drop for Inner {
 /// Ends sessions and fires the deadlines of chats, until the hub is gone.
 async fn keep_deadlines(hub: Weak<Inner>, clock: Arc<dyn Clock>, earlier: Arc<Notify>) {
     loop {
-        let next = hub.upgrade().map(|hub| [hub.expire_due(), hub.fire_due()]);
+        let next = hub.upgrade().map(|hub| [hub.take_over_due(), hub.expire_due(), hub.fire_due()]);
         let Some(next) = next else { return };
         let Some(next) = next.into_iter().flatten().min() else {
             earlier.notified().await;
@@ -277,6 +292,18 @@ impl Group for MemoryHub {
 
     async fn barrier(&self, _deadline: BootInstant) -> Result<(), Unavailable> {
         Ok(())
+    }
+
+    async fn permit(
+        &self,
+        session: Incarnation,
+        _deadline: BootInstant,
+    ) -> Result<PermitAnswer, Unavailable> {
+        let State { machine, permits, .. } = &mut *self.inner.state.lock();
+        let silence = permits.note(session, self.inner.clock.now());
+        self.inner.earlier.notify_one();
+        let answer = silence.map(|silence| PermitAnswer::of(machine, session, silence));
+        Ok(answer.unwrap_or(PermitAnswer::Refused))
     }
 
     fn read(&self, look: &mut dyn FnMut(&Machine)) {

@@ -12,6 +12,7 @@ mod blobs;
 mod deadlines;
 pub(crate) mod file_records;
 mod memory;
+mod permits;
 mod reads;
 mod wakeups;
 
@@ -22,13 +23,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock::{BootInstant, Clock};
 use crate::machine::{Command, LEVEL, LEVEL_LOWEST, Machine, Reply};
-use crate::types::{NodeId, Prefix, ProcessToken};
+use crate::types::{Incarnation, NodeId, Prefix, ProcessToken};
 
 pub use crate::machine::Limits;
 pub(crate) use blobs::UNNAMED_FOR;
 pub use blobs::{BLOB_BYTES_MAX, BlobError, BlobId, Blobs, NoBlobId};
 pub use deadlines::Deadlines;
 pub use memory::MemoryHub;
+pub use permits::PermitAnswer;
+pub(crate) use permits::PermitLedger;
 pub use reads::{FromQueryResult, Query, QueryResult, RemoteMachine, SessionReads, UnclaimedGrant};
 pub(crate) use reads::{fetch, read_or_query, read_session, wait_for_change};
 pub use wakeups::{SessionEvent, SessionEvents, Topic, Waiter, Wakeups};
@@ -133,6 +136,17 @@ pub trait Group: Send + Sync + 'static {
     /// Returns once this node has applied everything that was committed when it was called: what
     /// is read from the local machine afterwards is linearizable (ReadIndex).
     async fn barrier(&self, deadline: BootInstant) -> Result<(), Unavailable>;
+
+    /// Requests a permit for a session from the leader, without a log entry. Calls may overlap, and each needs its own
+    /// response. With the default, sessions rely on their leases alone.
+    async fn permit(
+        &self,
+        session: Incarnation,
+        deadline: BootInstant,
+    ) -> Result<PermitAnswer, Unavailable> {
+        let _ = (session, deadline);
+        Err(Unavailable::NotServing { why: "this cluster does not grant permits".to_owned() })
+    }
 
     /// Reads this node's machine. Short: applies wait meanwhile. Called once.
     fn read(&self, look: &mut dyn FnMut(&Machine));

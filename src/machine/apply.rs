@@ -179,6 +179,12 @@ impl Machine {
                 self.declare_program(*session, *program, effects)
             }
             Command::FireDeadlines => self.fire_deadlines(effects),
+            Command::SetTakeover { session, seq, wait_ms } => {
+                self.set_takeover(*session, *seq, *wait_ms)
+            }
+            Command::TakeOver { session, wait_ms, silent, .. } => {
+                self.take_over(*session, *wait_ms, silent, effects)
+            }
             Command::Rekey { prefix, from, to, users, keep_new } => {
                 self.rekey(prefix, (from, to), users, *keep_new, effects)
             }

@@ -554,4 +554,24 @@ pub enum Command {
     },
     /// Replaces a limited number of due chat deadlines with journaled messages → `Done`.
     FireDeadlines,
+    /// Records how long a replica's permits last → `Done`, `Stale` or `SessionExpired`.
+    SetTakeover {
+        /// The session.
+        session: Incarnation,
+        /// Must be higher than that of the session's previous change.
+        seq: u64,
+        /// The wait, or 0 to rely on the lease alone.
+        wait_ms: u64,
+    },
+    /// Ends a session whose permit has ended, as if its lease had expired → `Done` or `Stale`.
+    TakeOver {
+        /// The session.
+        session: Incarnation,
+        /// The Raft term of the leader that decided. The command is void in an entry of another term.
+        term: u64,
+        /// The wait that the leader observed. The command is void if the session's wait is longer.
+        wait_ms: u64,
+        /// Other unresponsive replicas, which inherit nothing.
+        silent: Vec<Incarnation>,
+    },
 }

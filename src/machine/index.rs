@@ -250,6 +250,8 @@ pub(crate) struct Progress {
     pub(crate) loaded_bytes: usize,
     /// Queues in which the dead have nothing: whoever ended since left nothing either.
     pub(crate) reaped: Hashed<QueueKey, ()>,
+    /// During a takeover: the replicas that must inherit nothing.
+    pub(crate) silent: Vec<Incarnation>,
 }
 
 /// The queue of a chat's turn.

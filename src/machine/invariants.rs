@@ -15,6 +15,7 @@ impl Machine {
         self.check_sessions();
         self.check_processes();
         self.check_programs();
+        self.check_takeovers();
         self.check_endings();
         self.check_queues();
         self.check_journal();

@@ -16,7 +16,7 @@
 //! * The agreed level never falls.
 
 use super::command::{Batch, Command, Op, SessionKind};
-use super::levels::{LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, LEVEL_LOWEST};
+use super::levels::{LEVEL_11, LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, LEVEL_LOWEST};
 use super::reply::Reply;
 use super::state::Machine;
 
@@ -54,6 +54,7 @@ impl Command {
             // Whoever does not know that level had better halt before it meets one of its commands.
             Self::RaiseLevel { level } => (*level).max(2),
             Self::SetLimits { .. } => 3,
+            Self::SetTakeover { .. } | Self::TakeOver { .. } => LEVEL_11,
         }
     }
 }
@@ -114,7 +115,7 @@ mod tests {
     /// A new table needs a higher level, as a new command does: an older program refuses its records.
     #[test]
     fn m5_every_table_is_counted_in_the_level() {
-        let known: Vec<u8> = (1..=19).chain(21..=30).collect();
+        let known: Vec<u8> = (1..=19).chain(21..=31).collect();
         assert_eq!(
             (Tables::TAGS, LEVEL),
             (&known[..], 11),

@@ -19,6 +19,7 @@
 //! | `deadline_rows`, `chat_deadlines` | deadlines of chats, which become messages |
 //! | `calls` | what dead letters, expired checkpoints and restores do to recorded calls |
 //! | `dedupe`, `arrivals` | message ids seen, and in which order |
+//! | `takeovers` | sessions that end when their permit has ended |
 //! | `session_reaper` | the end of a session that holds much, in slices |
 //! | `interruptions` | messages that were being handled when a process ended |
 //! | `unsent` | replies that wait, and which of them may have gone out |
@@ -80,6 +81,7 @@ pub(crate) mod state;
 pub(crate) mod stored;
 pub(crate) mod table;
 pub(crate) mod tables;
+pub(crate) mod takeovers;
 pub(crate) mod tasks;
 #[cfg(test)]
 mod tests;

@@ -279,6 +279,7 @@ impl Machine {
         }
         self.forget_process_of(session);
         self.tables.programs.remove(&session);
+        self.tables.takeovers.remove(&session);
         let mut held = self.index.holdings.remove(&session).unwrap_or_default();
         self.free_claims(&record.prefix, std::mem::take(&mut held.claims), effects);
         held
@@ -332,9 +333,10 @@ impl Machine {
         if let Some(lead) = self.owning_lead(prefix, chat) {
             return self.leader_of(lead);
         }
-        let replicas = self.index.replicas.get(&prefix)?;
-        let nth = digest::short(chat.as_bytes()) % replicas.len() as u64;
-        replicas.iter().nth(usize::try_from(nth).unwrap_or(0)).copied()
+        let replicas = self.index.replicas.get(&prefix)?.iter();
+        let mut replicas = replicas.filter(|replica| !self.progress.silent.contains(replica));
+        let nth = digest::short(chat.as_bytes()).checked_rem(replicas.clone().count() as u64)?;
+        replicas.nth(usize::try_from(nth).unwrap_or(0)).copied()
     }
 
     /// The number of the prefix, if this session is alive in it and may act there. The session of

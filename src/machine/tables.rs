@@ -386,6 +386,8 @@ tables! {
     29 programs: Table<Incarnation, Program>, 1;
     /// The protocol version of each namespace, once it is above the lowest.
     30 namespace_levels: Table<PrefixId, u32>, 1;
+    /// The takeover wait of each live replica that has recorded one.
+    31 takeovers: SortedTable<Incarnation, super::takeovers::TakeoverWait>, 1;
 }
 
 impl Tables {

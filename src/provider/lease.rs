@@ -34,6 +34,9 @@ impl SendLease {
     /// another replica may be sending to the chat.
     ///
     /// Renewals extend the lease, so call this method again before each external action.
+    ///
+    /// If the replica is paused because it cannot confirm that no other replica has taken over, the method blocks until
+    /// that is known. On a single-threaded runtime, it returns `None` instead.
     pub fn until(&self) -> Option<BootInstant> {
         self.until.upgrade()?()
     }

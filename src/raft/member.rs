@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -12,6 +12,7 @@ use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
 use openraft::{Instant, Raft, ReadPolicy, ServerState};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::failover::suspicion::Suspicions;
 use super::node::options::Timing;
@@ -28,7 +29,7 @@ use super::transport::wire::{ForwardAnswer, ReadIndex, ReadIndexAnswer};
 use super::types::{LogId, Peer, Proposal, Role, StoredMembership, TypeConfig, Vote};
 use crate::clock::{BootInstant, Clock};
 use crate::env;
-use crate::group::Unavailable;
+use crate::group::{PermitLedger, Unavailable};
 use crate::machine::{BatchReply, ClientId, Command, Machine};
 use crate::task;
 use crate::types::NodeId;
@@ -60,6 +61,11 @@ pub(crate) struct Member {
     pub(crate) barriers: Arc<Barriers>,
     pub(crate) sessions: Arc<SessionClock>,
     pub(crate) suspicions: Suspicions,
+    /// The permit requests of the last term in which this node was the leader.
+    pub(crate) permits: Mutex<PermitLedger>,
+    pub(crate) permit_requested: Notify,
+    /// The number of takeovers that this node has committed as the leader.
+    pub(crate) takeovers: AtomicU64,
     pub(crate) log: LogStore,
     pub(crate) state: StateStore,
     pub(crate) disk: Arc<DiskSpace>,
@@ -116,6 +122,9 @@ impl Member {
             barriers: Arc::default(),
             sessions,
             suspicions: Suspicions::default(),
+            permits: Mutex::default(),
+            permit_requested: Notify::new(),
+            takeovers: AtomicU64::new(0),
             log,
             state,
             disk,
@@ -419,7 +428,7 @@ impl ProposalTransport for MemberTransport {
 }
 
 /// Returns once this node follows another leader than this one, or leads itself.
-async fn another_leads(member: &Member, than: Option<NodeId>) {
+pub(crate) async fn another_leads(member: &Member, than: Option<NodeId>) {
     let mut metrics = member.raft.server_metrics();
     loop {
         let leader = metrics.borrow_and_update().current_leader;

@@ -38,6 +38,9 @@ pub(crate) trait Host: Send + Sync {
     /// Returns the reason if this replica may no longer act.
     fn lost_reason(&self) -> Option<LostReason>;
 
+    /// Returns the permit that a call needs before it starts.
+    fn permit(&self) -> crate::coordinator::Permit;
+
     /// Returns the ticket that the turn's message had at first. A job has 0.
     fn first_ticket(&self) -> u64;
 

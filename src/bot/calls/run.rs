@@ -140,6 +140,7 @@ impl Attempt<'_> {
         if request.at_most_once && self.place.finished.is_some() {
             return Ok(None);
         }
+        self.run.host.permit().valid().await;
         self.check(&*self.run.host)?;
         let nonce = || crate::env::uuid().to_string();
         let key = self.key(self.run.tally.lock().nonce.get_or_insert_with(nonce));
@@ -178,6 +179,8 @@ impl Attempt<'_> {
         if at_most_once {
             self.save(host, &self.record(Outcome::Begun)).await?;
         }
+        // The step may have blocked its thread since this poll began.
+        host.permit().valid().await;
         self.check(host)?;
         self.failure = Some("the call was canceled".to_owned());
         let result = perform(key).await?;

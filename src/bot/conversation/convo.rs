@@ -175,8 +175,15 @@ impl<S> Convo<S> {
 
     /// Returns an error if the conversation was interrupted or lost its turn. Call it during
     /// long-running work between questions.
+    ///
+    /// If the replica is paused because it cannot confirm that no other replica has taken over, the method blocks until
+    /// that is known. On a single-threaded runtime, it returns an error instead.
     pub fn check(&self) -> Result<(), ConvoError> {
-        self.core.scope().map(|_| ())
+        let scope = self.core.scope()?;
+        let confirmed = scope.confirm();
+        // If the turn was lost meanwhile, this interrupts the conversation.
+        self.core.scope()?;
+        confirmed.map_err(|reason| ConvoError::LeaseLost { chat: scope.chat().to_string(), reason })
     }
 
     /// Sends a summary for the user to confirm or correct.

@@ -20,6 +20,9 @@ pub(crate) trait LentTurn: Send + Sync + Any {
     /// Whether it may still act.
     fn check(&self) -> Result<(), LostReason>;
 
+    /// As [`LentTurn::check`], but blocks the thread while the replica is paused.
+    fn confirm(&self) -> Result<(), LostReason>;
+
     /// The message under whose turn the conversation runs.
     fn message(&self) -> &Message;
 

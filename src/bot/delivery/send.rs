@@ -6,6 +6,7 @@
 //! lost. At every poll the clock is asked, against the end of the lease as it is known by then.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::{files, tagged};
@@ -128,7 +129,11 @@ async fn under_lease(
 ) -> Result<SentId, SendError> {
     services.check_lead(provider.id())?;
     let (shared, name) = (services.clone(), provider.id().to_owned());
-    let until: Arc<Until> = Arc::new(move || may_send_until(&shared, &name, me));
+    let permit = services.permit(me);
+    let until: Arc<Until> = Arc::new(move || {
+        let until = || may_send_until(&shared, &name, me);
+        shared.permit(me).confirm(|| until().is_none()).then(until)?
+    });
     let lease = SendLease::new(&until);
     let timeout = provider.send_timeout();
     let unknown = |why: String| Err(SendError::OutcomeUnknown { why });
@@ -150,18 +155,23 @@ async fn under_lease(
             }
         },
     };
+    let has_begun = AtomicBool::new(false);
+    let sending = std::pin::pin!(async {
+        has_begun.store(true, Ordering::Relaxed);
+        let said = (delivery, loaded.as_ref().unwrap_or(content));
+        match program {
+            true => provider.send_content(said.0, said.1, &lease).await,
+            false => tagged::send(services, provider, said, &lease).await,
+        }
+    });
     tokio::select! {
         biased;
-        () = lost(services, provider.id(), me) => unknown("this replica lost its lease while sending".to_owned()),
-        sent = async {
-            let said = (delivery, loaded.as_ref().unwrap_or(content));
-            match program {
-                true => provider.send_content(said.0, said.1, &lease).await,
-                false => tagged::send(services, provider, said, &lease).await,
-            }
-        } => sent,
-        () = services.clock.sleep_until(services.clock.now() + timeout) => {
-            unknown(format!("the send timed out after {timeout:?}"))
+        () = lost(services, provider.id(), me) => match has_begun.load(Ordering::Relaxed) {
+            true => unknown("this replica lost its lease while sending".to_owned()),
+            false => Err(SendError::Transport { why: "this replica lost its lease".to_owned() }),
+        },
+        sent = permit.gate_within(&*services.clock, timeout, sending) => {
+            sent.unwrap_or_else(|| unknown(format!("the send timed out after {timeout:?}")))
         }
     }
 }

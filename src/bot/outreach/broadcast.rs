@@ -200,7 +200,7 @@ fn go_on(handle: BotHandle, casting: Arc<Mutex<HashSet<String>>>, key: String) {
 /// Posts to one chat after the other, as the one that leads this.
 async fn cast(handle: &BotHandle, key: &str) -> Result<(), PostError> {
     let services = &handle.services;
-    let lead = services.coordinator.campaign(&format!("broadcast:{key}")).await;
+    let lead = services.campaign(&format!("broadcast:{key}"), Duration::ZERO).await;
     let lead = lead.map_err(|error| CommitError::Unavailable { why: error.to_string() })?;
     let found = services.store.read(&row(key), Consistency::Linearizable).await.map_err(unread)?;
     let Some(found) = found.and_then(|row| serde_json::from_slice::<Row>(&row.value).ok()) else {

@@ -177,7 +177,7 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
             biased;
             () = runtime.reached(Phase::Closing) => return,
             () = runtime.drain.becomes(true) => continue,
-            lead = runtime.coordinator.campaign(&name) => lead,
+            lead = runtime.campaign(&name, Duration::ZERO) => lead,
         };
         let lead = match lead {
             Ok(lead) => Arc::new(lead),
@@ -201,13 +201,14 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
         let close = tokio::sync::watch::channel(false).0;
         let link = Link::new(Arc::new(inbox), close.subscribe());
         let mut closed = None;
+        let permit = lead.permit();
         tokio::select! {
             biased;
             lost = lead.lost() => {
                 reason = FollowReason::Expired;
                 runtime.events.emit(Event::LeaseLost { key: name.clone(), reason: lost });
             }
-            how = keep_open(&runtime, &provider, &link, down) => {
+            how = permit.gate(keep_open(&runtime, &provider, &link, down)) => {
                 closed = Some(how);
                 reason = FollowReason::SteppedDown;
             }

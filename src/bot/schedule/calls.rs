@@ -107,6 +107,10 @@ impl Host for JobCalls {
         self.services.scheduler.valid_until(claimer).is_none().then_some(LostReason::Expired)
     }
 
+    fn permit(&self) -> crate::coordinator::Permit {
+        self.services.job_permit(self.claim.map(|(claimer, _)| claimer))
+    }
+
     fn first_ticket(&self) -> u64 {
         0
     }

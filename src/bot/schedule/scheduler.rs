@@ -106,26 +106,26 @@ async fn run(
         let source = source.into();
         Outcome::Failed(RuntimeError::Job { job: job.clone(), attempt, source })
     };
-    let until = scheduled.job.within.map(|within| runtime.clock.now() + within);
+    let limit = scheduled.job.within.unwrap_or(Duration::MAX);
+    let permit = runtime.job_permit(tick.claim.map(|(claimer, _)| claimer));
     let _at_work = runtime.drain.runs_job();
     let cutting = runtime.reached(Phase::Cutting);
     tokio::pin!(lost, cutting);
     let mut called = scheduled.handler.call(&mut tick);
     let mut running: Pin<&mut (dyn Future<Output = Result> + Send)> = called.as_mut();
+    let polled = std::future::poll_fn(|cx| permit.measure(|| poll(&mut running, &|| false, cx)));
     let outcome = tokio::select! {
         biased;
         () = &mut lost => Outcome::Lost,
         () = &mut cutting => Outcome::Stopped,
-        driven = std::future::poll_fn(|cx| poll(&mut running, &|| false, cx)) => match driven {
-            Driven::Done(Ok(())) => Outcome::Done,
-            Driven::Done(Err(error)) => failed(error),
-            Driven::Panicked(what) => failed(format!("the job panicked: {what}").into()),
+        driven = permit.gate_within(&*runtime.clock, limit, polled) => match driven {
+            Some(Driven::Done(Ok(()))) => Outcome::Done,
+            Some(Driven::Done(Err(error))) => failed(error),
+            Some(Driven::Panicked(what)) => failed(format!("the job panicked: {what}").into()),
             // A job waits for no answer and has no turn to lose.
-            Driven::Waits | Driven::Aborted(_) => Outcome::Done,
+            Some(Driven::Waits | Driven::Aborted(_)) => Outcome::Done,
+            None => failed("the job ran longer than the limit set with Job::timeout".into()),
         },
-        () = runtime.clock.sleep_until(until.unwrap_or_else(BootInstant::never)) => {
-            failed("the job ran longer than the limit set with Job::timeout".into())
-        }
     };
     // Before the tick it was lent.
     drop(called);

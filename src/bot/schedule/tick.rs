@@ -73,12 +73,15 @@ impl Tick {
 
     /// Returns an error if this replica has lost its claim on the occurrence. Call it during
     /// long-running work.
+    ///
+    /// If the replica is paused because it cannot confirm that no other replica has taken over, the method blocks until
+    /// that is known. On a single-threaded runtime, it returns an error instead.
     pub fn check(&self) -> Result<(), LostReason> {
-        let live = self.handle.services.scheduler.incarnation();
-        match self.claim {
-            Some((claimer, _)) if live != Some(claimer) => Err(LostReason::Expired),
-            _ => Ok(()),
-        }
+        let Some((claimer, _)) = self.claim else { return Ok(()) };
+        let services = &self.handle.services;
+        let is_lost = || services.scheduler.incarnation() != Some(claimer);
+        let is_held = services.job_permit(Some(claimer)).confirm(is_lost) && !is_lost();
+        if is_held { Ok(()) } else { Err(LostReason::Expired) }
     }
 
     /// Sends a message to a chat, like [`BotHandle::post`].

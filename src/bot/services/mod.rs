@@ -42,7 +42,7 @@ use crate::bot::people::Switches;
 use crate::bot::people::chat_rows::ChatData;
 use crate::clock::Clock;
 use crate::content::{File, Platform};
-use crate::coordinator::{Coordinator, Lead, Pulse, Sticky, Ticket};
+use crate::coordinator::{CoordinationError, Coordinator, Lead, Permit, Pulse, Sticky, Ticket};
 use crate::provider::{FileError, Provider, Secret, SendError};
 use crate::store::Store;
 use crate::store::{CommitError, RekeyError, Taken};
@@ -162,6 +162,30 @@ impl Services {
     #[allow(dead_code)]
     pub(crate) fn has_version_11(&self) -> bool {
         self.store.supports(crate::store::Feature::Version11)
+    }
+
+    /// Returns the permit that gates the sends of a session.
+    pub(crate) fn permit(&self, session: crate::types::Incarnation) -> Permit {
+        self.coordinator.takeover().map(|takeover| takeover.permit(session)).unwrap_or_default()
+    }
+
+    /// Returns the permit that gates a job, given the session that has claimed it.
+    pub(crate) fn job_permit(&self, claimer: Option<crate::types::Incarnation>) -> Permit {
+        let claimed = self.scheduler.takeover().zip(claimer);
+        claimed.map(|(takeover, session)| takeover.permit(session)).unwrap_or_default()
+    }
+
+    /// Waits for a leader lease that moves with a takeover, after at least `wait`. Work under it must be fenced by the
+    /// store or gated by its permit.
+    pub(crate) async fn campaign(
+        &self,
+        name: &str,
+        wait: Duration,
+    ) -> Result<Lead, CoordinationError> {
+        match self.coordinator.takeover() {
+            Some(takeover) => takeover.campaign(name, wait).await,
+            None => self.coordinator.campaign(name).await,
+        }
     }
 
     /// Loads a file that somebody sent in a chat.

@@ -55,6 +55,10 @@ impl Host for Scope {
         self.check().err()
     }
 
+    fn permit(&self) -> crate::coordinator::Permit {
+        self.turn().permit()
+    }
+
     fn first_ticket(&self) -> u64 {
         self.retried.unwrap_or_else(|| self.turn().ticket()).0
     }

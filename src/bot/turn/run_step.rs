@@ -10,6 +10,7 @@ use super::runtime::Runtime;
 use super::scope::Scope;
 use crate::bot::error::panic_text;
 use crate::bot::services::Phase;
+use crate::coordinator::Permit;
 use crate::coordinator::error::LostReason;
 use crate::store::CommitError;
 
@@ -66,6 +67,27 @@ pub(crate) fn poll<T>(
     }
 }
 
+/// Lets a step be polled only while the replica has a permit.
+struct Gate<'a> {
+    scope: &'a Scope,
+    permit: Permit,
+    is_paused: bool,
+}
+
+impl Gate<'_> {
+    fn pass<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
+    ) -> Poll<T> {
+        let is_paused = !self.permit.admits(cx);
+        if std::mem::replace(&mut self.is_paused, is_paused) != is_paused {
+            self.scope.set_paused(is_paused);
+        }
+        if is_paused { Poll::Pending } else { self.permit.measure(|| poll(cx)) }
+    }
+}
+
 /// See the module. The caller drops the future after anything but `Waits`.
 pub(crate) async fn drive<T>(
     runtime: &Arc<Runtime>,
@@ -80,7 +102,10 @@ pub(crate) async fn drive<T>(
         return Driven::Aborted(reason);
     }
     // Most are done at the first poll; only the others need timers.
-    let first = std::future::poll_fn(|cx| Poll::Ready(poll(&mut step, &waits, cx))).await;
+    let mut gate = Gate { scope, permit: scope.turn().permit(), is_paused: false };
+    let first =
+        std::future::poll_fn(|cx| Poll::Ready(gate.pass(cx, |cx| poll(&mut step, &waits, cx))))
+            .await;
     if let Poll::Ready(driven) = first {
         return driven;
     }
@@ -101,7 +126,9 @@ pub(crate) async fn drive<T>(
             biased;
             reason = &mut lost => break Driven::Aborted(reason),
             () = &mut cutting => break Driven::Aborted(LostReason::SteppedDown),
-            driven = std::future::poll_fn(|cx| poll_once(&mut step, &waits, &early, cx)),
+            driven = std::future::poll_fn(|cx| {
+                gate.pass(cx, |cx| poll_once(&mut step, &waits, &early, cx))
+            }),
                 if !holding && !now =>
             {
                 match driven {

@@ -9,6 +9,7 @@
 
 mod buttons;
 mod handoff;
+mod pause;
 mod reply;
 mod run_state;
 mod sent;
@@ -100,6 +101,8 @@ struct Said {
     count: u64,
     steps: u32,
     step_started: BootInstant,
+    /// Since when the step has been waiting for a permit.
+    paused_at: Option<BootInstant>,
     /// For the chat's history.
     remembered: Vec<Note>,
     /// The id and title of each button that was sent.
@@ -129,8 +132,16 @@ impl Scope {
         let step_started = services.clock.now();
         let count = turn.said_before();
         let (pending, remembered, writes) = (VecDeque::new(), Vec::new(), Vec::new());
-        let said =
-            Said { pending, count, steps: 0, step_started, remembered, titles: Vec::new(), writes };
+        let said = Said {
+            pending,
+            count,
+            steps: 0,
+            step_started,
+            paused_at: None,
+            remembered,
+            titles: Vec::new(),
+            writes,
+        };
         let said = Mutex::new(said);
         let (stored, told) = (Mutex::new(Stored::Known(None)), AtomicBool::new(false));
         let holding = AtomicBool::new(services.durable);
@@ -259,7 +270,7 @@ impl Scope {
     pub(crate) fn step_started(&self) -> bool {
         let now = self.now();
         let mut said = self.said.lock();
-        said.step_started = now;
+        (said.step_started, said.paused_at) = (now, None);
         said.steps += 1;
         said.steps <= STEPS_MAX
     }
@@ -269,8 +280,10 @@ impl Scope {
         self.said.lock().step_started = self.now();
     }
 
+    /// Returns the instant from which the step's timeout counts. Pauses move it.
     pub(crate) fn step_started_at(&self) -> BootInstant {
-        self.said.lock().step_started
+        let said = self.said.lock();
+        said.paused_at.map_or(said.step_started, |at| said.step_started + (self.now() - at))
     }
 
     /// What was said and not committed, taken out in order.
@@ -449,7 +462,7 @@ impl Scope {
             return Ok(());
         };
         let made = match self.services.check_lead(provider.id()) {
-            Ok(()) => provider.gesture(&self.message, &gesture).await,
+            Ok(()) => self.turn.permit().gate(provider.gesture(&self.message, &gesture)).await,
             Err(error) => Err(error),
         };
         if let (Gesture::React(emoji), Err(error @ SendError::Refused { .. })) = (&gesture, &made) {
@@ -486,6 +499,10 @@ impl Rows for Scope {
 impl LentTurn for Scope {
     fn check(&self) -> Result<(), LostReason> {
         Self::check(self)
+    }
+
+    fn confirm(&self) -> Result<(), LostReason> {
+        Self::confirm(self)
     }
 
     fn message(&self) -> &Message {

@@ -129,6 +129,7 @@ async fn fire(runtime: Arc<Runtime>, timer: Timer) {
         }
         let taking = async {
             let mut ticket = runtime.coordinator.take_ticket(&timer.chat).await?;
+            ticket.is_gated = true;
             let until = runtime.clock.now() + runtime.turn_wait;
             runtime.coordinator.wait_turn(&mut ticket, until).await
         };

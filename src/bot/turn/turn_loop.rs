@@ -82,6 +82,7 @@ async fn journaled_turn(
 
 /// Without durability: waits for the ticket's turn, then handles the message.
 pub(crate) async fn ticketed(runtime: Arc<Runtime>, mut ticket: Ticket, message: Message) {
+    ticket.is_gated = true;
     let until = runtime.clock.now() + runtime.turn_wait;
     let turn = tokio::select! {
         biased;

@@ -198,8 +198,12 @@ async fn e3_an_answer_after_giving_up_changes_nothing() {
 async fn e3_who_sees_the_end_first_decides() {
     let clock = ManualClock::new();
     let until = clock.now() + SECOND;
-    let (lease, _returned) =
-        crate::coordinator::lease::Lease::new(Incarnation(1), Arc::new(clock.clone()), until);
+    let (lease, _returned) = crate::coordinator::lease::Lease::new(
+        Incarnation(1),
+        Arc::new(clock.clone()),
+        until,
+        crate::coordinator::permit::PermitState::new(Arc::new(clock.clone()), Arc::default()),
+    );
     assert_eq!(lease.extend(until + SECOND), Ok(()));
     clock.advance(SECOND + SECOND);
     assert_eq!(lease.check(), Err(LostReason::Expired));

@@ -322,6 +322,7 @@ fn is_internal(command: &Command) -> bool {
         | Command::DeclareDead { .. }
         | Command::RaiseLevel { .. }
         | Command::FireDeadlines
+        | Command::TakeOver { .. }
         | Command::SetLimits { .. } => true,
         Command::Keyed { command, .. } => is_internal(command),
         Command::Admit { cursor, .. } => cursor.as_deref().is_some_and(is_internal),

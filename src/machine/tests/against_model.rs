@@ -155,6 +155,11 @@ fn deadlines(model: &Model) -> BoxedStrategy<Command> {
         }),
         1 => rows().prop_map(move |row| commit(Op::Delete { row, expect: Expect::Any })),
         3 => Just(Command::FireDeadlines),
+        2 => (sessions(model), 0..4_u64, 0..3_u64)
+            .prop_map(|(session, seq, wait_ms)| Command::SetTakeover { session, seq, wait_ms }),
+        1 => (sessions(model), 0..3_u64, sessions(model)).prop_map(|(session, wait_ms, other)| {
+            Command::TakeOver { session, term: 1, wait_ms, silent: vec![other] }
+        }),
         2 => (sessions(model), programs())
             .prop_map(|(session, program)| Command::DeclareProgram { session, program }),
     ]

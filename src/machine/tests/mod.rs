@@ -11,6 +11,7 @@ mod interruptions;
 mod kit;
 mod model;
 mod model_deadlines;
+mod model_takeovers;
 mod model_writes;
 mod processes;
 mod rekey;

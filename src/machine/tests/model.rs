@@ -18,6 +18,7 @@ pub(crate) struct Life {
     lock: Option<QueueKey>,
     pub(crate) process: Option<ProcessToken>,
     pub(crate) program: Option<Program>,
+    pub(crate) takeover: super::model_takeovers::Takeover,
 }
 
 #[derive(Clone, Debug)]
@@ -231,6 +232,7 @@ impl Model {
             }
             Command::DeclareProgram { session, program } => self.declare(*session, *program),
             Command::FireDeadlines => self.fire(),
+            Command::SetTakeover { .. } | Command::TakeOver { .. } => self.takeover(command),
             Command::Rekey { from, to, keep_new, .. } => self.rekey(from, to, *keep_new),
         }
     }
@@ -254,6 +256,7 @@ impl Model {
         self.incarnation += 1;
         let id = Incarnation(self.incarnation);
         self.sessions.push(Life {
+            takeover: Default::default(),
             id,
             kind,
             replica: replica.into(),
@@ -316,12 +319,13 @@ impl Model {
 
     pub(crate) fn pick(&self, chat: &str) -> Option<Incarnation> {
         let replicas = self.sessions.iter().filter(|life| life.kind == SessionKind::Replica);
+        let replicas = replicas.filter(|life| !life.takeover.is_silent);
         let replicas: Vec<Incarnation> = replicas.map(|life| life.id).collect();
         let nth = digest::short(chat.as_bytes()).checked_rem(replicas.len() as u64)?;
         Some(replicas[nth as usize])
     }
 
-    fn end(&mut self, session: Incarnation, died: bool) -> Reply {
+    pub(crate) fn end(&mut self, session: Incarnation, died: bool) -> Reply {
         self.end_all(&[session], died)
     }
 

@@ -12,4 +12,5 @@ pub(crate) mod campaign;
 pub(crate) mod exchange;
 pub(crate) mod leader_stream;
 pub(crate) mod leader_watch;
+pub(crate) mod permits;
 pub(crate) mod suspicion;

@@ -22,6 +22,7 @@ pub(crate) mod stores;
 pub(crate) mod tasks;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -38,6 +39,7 @@ use super::admin::api;
 use super::admin::status::{Readiness, Status};
 use super::blobs::files::BlobFiles;
 use super::error::NodeError;
+use super::failover::permits;
 use super::member::Leader;
 use super::membership::{change, stopping};
 use super::proposals::ProposalResult;
@@ -47,11 +49,11 @@ use super::storage::state::Memory;
 use super::transport::peers::{Clients, TrafficClass};
 use super::transport::routes;
 use crate::clock::{BootInstant, Clock};
-use crate::group::{Blobs, Group, Unavailable, Wakeups};
+use crate::group::{Blobs, Group, PermitAnswer, Unavailable, Wakeups};
 use crate::machine::{Command, LEVEL_LOWEST, Machine};
 use crate::raft::transport::revocation::serve_until_revoked;
 use crate::task::Tasks;
-use crate::types::{NodeId, ProcessToken, check_name};
+use crate::types::{Incarnation, NodeId, ProcessToken, check_name};
 use crate::{supervise, watch};
 use options::NodeOptions;
 use shared::{NodeState, Phase};
@@ -192,6 +194,11 @@ impl Node {
         self.inner.member().map_or(0, |member| member.proposals.waiting())
     }
 
+    /// Returns the number of takeovers that this node has committed as the leader since it started.
+    pub fn takeovers(&self) -> u64 {
+        self.inner.member().map_or(0, |member| member.takeovers.load(Ordering::Relaxed))
+    }
+
     /// Transfers leadership to another voter if this node is the leader, and returns the leader
     /// after the attempt.
     pub async fn yield_leader(&self, within: Duration) -> Option<NodeId> {
@@ -313,6 +320,15 @@ impl Group for Node {
                 .unavailable_reason()
                 .unwrap_or(Unavailable::Timeout { waited: member.clock.now() - began })),
         }
+    }
+
+    async fn permit(
+        &self,
+        session: Incarnation,
+        deadline: BootInstant,
+    ) -> Result<PermitAnswer, Unavailable> {
+        let member = self.inner.member()?;
+        permits::request(&member, session, deadline).await
     }
 
     fn read(&self, look: &mut dyn FnMut(&Machine)) {

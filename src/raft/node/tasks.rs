@@ -13,7 +13,7 @@ use super::{bootstrap, compaction, dedupe_window, low_disk};
 use crate::group::Unavailable;
 use crate::machine::archive::BACKLOG_STEP_MS;
 use crate::machine::{Command, Machine};
-use crate::raft::failover::leader_watch;
+use crate::raft::failover::{leader_watch, permits};
 use crate::raft::member::{Leader, Member};
 use crate::raft::membership::{bounds, change, versions};
 use crate::raft::storage::files::fatal;
@@ -48,6 +48,7 @@ pub(crate) fn spawn(inner: &Arc<NodeState>, member: &Arc<Member>) {
         Box::pin(versions::tend(member.clone())),
         Box::pin(bounds::tend(member.clone(), inner.options.machine)),
         Box::pin(leader_watch::watch(member.clone())),
+        Box::pin(permits::watch(member.clone())),
         Box::pin(beat_at_once(member.clone())),
         Box::pin(end_with_raft(member.clone())),
         Box::pin(dedupe_window::watch(member.clone())),

@@ -23,6 +23,8 @@ pub(crate) fn lane_of(command: &Command) -> u16 {
     match command {
         Command::RenewSession { .. }
         | Command::ExpireSession { .. }
+        | Command::SetTakeover { .. }
+        | Command::TakeOver { .. }
         | Command::RenewLock { .. }
         | Command::DeclareDead { .. } => return LEASE_LANE,
         Command::Noop

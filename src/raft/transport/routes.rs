@@ -23,7 +23,7 @@ use super::{append_routes, append_stream};
 use crate::codec::DECODE_BYTES_MAX;
 use crate::machine::Command;
 use crate::raft::blobs::{census, exchange as blob_exchange};
-use crate::raft::failover::{exchange, leader_stream};
+use crate::raft::failover::{exchange, leader_stream, permits};
 use crate::raft::member::{Member, own_propose, own_read_index};
 use crate::raft::membership::stopping;
 use crate::raft::node::shared::NodeState;
@@ -52,6 +52,7 @@ pub(crate) fn routes() -> Router<Arc<NodeState>> {
         .route("/raft/read-index", post(read_index).layer(limit(SMALL_BYTES_MAX)))
         .route("/raft/attend", post(leader_stream::attend).layer(limit(SMALL_BYTES_MAX)))
         .route("/raft/suspect", post(exchange::suspect).layer(limit(SMALL_BYTES_MAX)))
+        .route(permits::PATH, post(permits::serve).layer(limit(SMALL_BYTES_MAX)))
         .route(stopping::PATH, post(stopping::stopping).layer(limit(SMALL_BYTES_MAX)))
         .route(
             blob_exchange::PATH,

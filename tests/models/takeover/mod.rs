@@ -251,7 +251,8 @@ impl Model for Takeover {
         actions.extend([Action::Tick, Action::Ask, Action::Advance, Action::CatchUp]);
         for term in 0..=state.term {
             actions.extend(waits.iter().map(|wait| Action::Decide(term, *wait)));
-            let steps = [Action::Note, Action::Append, Action::Commit, Action::Lose, Action::Resolve];
+            let steps =
+                [Action::Note, Action::Append, Action::Commit, Action::Lose, Action::Resolve];
             actions.extend(steps.map(|step| step(term)));
         }
         if state.term < self.elections {

@@ -3,7 +3,8 @@
 use super::{Bug, EXCLUSIVE, NO_RESUME, NO_TAKEOVER, Takeover};
 use crate::check::{self, is_long};
 
-const ELECTION: Takeover = Takeover { bug: Bug::None, elections: 1, changes: 0, property: EXCLUSIVE };
+const ELECTION: Takeover =
+    Takeover { bug: Bug::None, elections: 1, changes: 0, property: EXCLUSIVE };
 const CHANGES: Takeover = Takeover { elections: 0, changes: 2, ..ELECTION };
 
 fn finds(model: Takeover, bugs: &[Bug]) {

@@ -373,7 +373,8 @@ impl StateStore {
 
     /// Applies one entry that holds commands.
     fn apply_batch(&self, log_id: LogId, proposal: &Proposal) -> io::Result<()> {
-        let batch = self.understand(log_id, proposal)?;
+        let mut batch = self.understand(log_id, proposal)?;
+        batch.void_takeovers_outside(log_id.leader_id.term);
         let mut effects = Vec::new();
         let (reply, marked, ending) = {
             let mut replica = self.shared.replica.write();
