@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use futures_util::Stream;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -16,6 +17,7 @@ use super::handle::{BotHandle, PostError};
 use super::people::history::PastMessage;
 use super::services::Services;
 use super::turn::scope::Scope;
+use super::turn::stream::Streaming;
 use super::user_state::{SharedState, UserState};
 use crate::content::{Content, Received};
 use crate::provider::{FileError, Gesture};
@@ -255,6 +257,25 @@ impl Ctx {
         Fut: Future<Output = Result<T, E>> + Send + 'c,
     {
         Once::new(Ok(self.scope.handler_run()), name.into(), call)
+    }
+
+    /// Sends an answer while it is being generated, and returns its text. The text is recorded, so
+    /// no other attempt at this message generates it again. See [`Streaming`] for an example and
+    /// the errors.
+    pub fn stream<'c, F, Fut, St, T, E, ItemError>(
+        &'c self,
+        name: impl Into<String>,
+        open: F,
+    ) -> Streaming<'c>
+    where
+        F: FnOnce(Call) -> Fut + Send + 'c,
+        Fut: Future<Output = Result<St, E>> + Send + 'c,
+        St: Stream<Item = Result<T, ItemError>> + Send + 'c,
+        T: Into<String>,
+        E: Into<BoxError>,
+        ItemError: Into<BoxError>,
+    {
+        Streaming::of_handler(&self.scope, name.into(), open)
     }
 
     /// Returns the user's persistent state, which all replicas share.

@@ -1,8 +1,10 @@
 //! What goes wrong in a bot, typed by what its author can do about it.
 
+mod no_retry;
 mod retry_after;
 mod runtime;
 mod signal;
+mod stream;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +14,11 @@ use crate::coordinator::error::{CoordinationError, LostReason};
 use crate::provider::SendError;
 use crate::store::{CommitError, StoreError};
 
+pub use no_retry::NoRetry;
 pub use retry_after::RetryAfter;
 pub use runtime::RuntimeError;
 pub use signal::SignalError;
+pub use stream::StreamError;
 
 /// A boxed error. Handlers and steps can fail with any error type.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

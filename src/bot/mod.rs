@@ -145,8 +145,8 @@ pub use conversation::{
 pub use coordination::Coordination;
 pub use delivery::undelivered::Undelivered;
 pub use error::{
-    BotError, BoxError, BuildError, ConvoError, EnterError, Fault, ReplyError, Result, RetryAfter,
-    RuntimeError, SharedError, SignalError, UserError,
+    BotError, BoxError, BuildError, ConvoError, EnterError, Fault, NoRetry, ReplyError, Result,
+    RetryAfter, RuntimeError, SharedError, SignalError, StreamError, UserError,
 };
 pub use events::{Event, Events, FollowReason, HandoverOutcome, Interruption};
 pub use handle::{BotHandle, PostError};
@@ -164,6 +164,7 @@ pub use route::{Predicate, Route};
 pub use schedule::{Job, JobHandler, Missed, Tick};
 pub use services::backlog::ReplyBacklog;
 pub use services::drain::Draining;
+pub use turn::stream::{Streamed, Streaming};
 pub use user_state::{SharedState, UserState};
 
 /// A chat bot. Cheap to clone; all clones refer to the same bot.

@@ -68,6 +68,7 @@ pub mod discord;
 pub mod email;
 #[cfg(any(feature = "discord", feature = "email", feature = "whatsapp-web"))]
 mod encrypted;
+mod errors;
 mod exchange;
 mod failure;
 #[cfg(feature = "tls")]
@@ -85,6 +86,7 @@ mod link;
 #[cfg(feature = "meta")]
 pub mod meta;
 mod pace;
+mod preview;
 #[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "only the API client supports TLS"))]
 mod reach;
 mod receipt;
@@ -102,6 +104,7 @@ pub mod webhook;
 pub mod whatsapp_web;
 
 pub use batch::{BadItem, Batch};
+pub use errors::{DeliverError, FileError, SendError};
 pub use exchange::{BodyStream, WebhookRequest, WebhookResponse};
 pub use failure::DeliveryFailure;
 pub use hook::Webhook;
@@ -110,6 +113,8 @@ pub(crate) use lease::Until;
 pub use link::{Inbox, Link, Notice};
 pub(crate) use pace::{ACCOUNT_EVIDENCE, Priority};
 pub use pace::{Pace, Rate};
+pub use preview::Preview;
+pub(crate) use preview::render as render_preview;
 pub use receipt::{Receipt, ReceiptState};
 pub use reply::{Body, Reply, room};
 pub(crate) use reply::{ContentBody, addressed};
@@ -166,65 +171,6 @@ pub struct Delivery {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SentId(pub String);
 
-/// An error returned when a reply was not sent, or may not have been. The variant determines
-/// whether the bot retries.
-#[derive(Debug, Clone, thiserror::Error)]
-#[non_exhaustive]
-pub enum SendError {
-    /// The platform's rate limit was reached. The bot retries after the delay and preserves the
-    /// order of replies.
-    #[error("rate limited; retry in {retry_after:?}")]
-    RateLimited {
-        /// How long to wait before retrying.
-        retry_after: Duration,
-    },
-    /// The provider allows only one session, and this replica does not hold it.
-    #[error(
-        "this replica does not hold the provider's session (current holder: {}); send from the \
-         holder, or wait for Bot::ready()",
-        leader.as_deref().unwrap_or("none")
-    )]
-    ProviderNotLeader {
-        /// The replica that holds the session, if any.
-        leader: Option<String>,
-    },
-    /// The platform rejected the reply permanently. It is not retried.
-    #[error("rejected: {why}")]
-    Refused {
-        /// The reason for the rejection.
-        why: String,
-    },
-    /// The platform's messaging window has closed because the user has not written recently. The
-    /// reply is not retried.
-    #[error(
-        "the messaging window has closed: {why}; send a template, or wait for the user's next \
-         message"
-    )]
-    WindowClosed {
-        /// The platform's error message.
-        why: String,
-    },
-    /// The reply may or may not have arrived, for example after a timeout.
-    #[error("delivery status unknown: {why}")]
-    OutcomeUnknown {
-        /// The cause of the failure.
-        why: String,
-    },
-    /// The reply did not arrive because of a temporary failure. It is retried.
-    #[error("not sent: {why}")]
-    Transport {
-        /// The cause of the failure.
-        why: String,
-    },
-    /// The reply cannot be sent until the configuration is fixed. It keeps its place and is
-    /// retried, so it is delivered after the fix.
-    #[error("not sent: {why}")]
-    Misconfigured {
-        /// A description of the problem and its fix.
-        why: String,
-    },
-}
-
 /// A chat action that is not a message, such as a typing indicator. Gestures are best-effort: they
 /// are attempted immediately and never stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -236,77 +182,6 @@ pub enum Gesture {
     Read,
     /// Reacts to the message with this emoji.
     React(String),
-}
-
-/// An error returned when an incoming attachment cannot be downloaded.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum FileError {
-    /// The message has no attachment.
-    #[error("this message has no attachment; check message.received() first")]
-    NoFile,
-    /// The provider does not support downloading files.
-    #[error("{provider} cannot download files: {why}")]
-    Unsupported {
-        /// The provider's id.
-        provider: String,
-        /// A description of the problem and its fix.
-        why: &'static str,
-    },
-    /// The file exceeds the size limit. The download stopped at the limit.
-    #[error("the file exceeds the limit of {max} bytes; raise the limit or ask for a smaller file")]
-    TooLarge {
-        /// The limit in bytes.
-        max: u64,
-    },
-    /// The bot is not allowed to download files from this address.
-    #[error("downloading from {address} is not allowed: {why}")]
-    NotAllowed {
-        /// The host that serves the file.
-        address: String,
-        /// A description of the problem and its fix.
-        why: String,
-    },
-    /// The file no longer exists.
-    #[error("the file is no longer available: {why}")]
-    Gone {
-        /// The platform's error message.
-        why: String,
-    },
-    /// The download failed temporarily and can be retried.
-    #[error("failed to download the file: {why}; retry later")]
-    Unavailable {
-        /// The cause of the failure.
-        why: String,
-    },
-}
-
-/// An error returned when the bot cannot accept incoming messages.
-#[derive(Debug, Clone, thiserror::Error)]
-#[non_exhaustive]
-pub enum DeliverError {
-    /// The messages were not accepted and should be redelivered later.
-    #[error("the bot is unavailable: {why}; retry in {retry_after:?}")]
-    Unavailable {
-        /// The cause of the failure.
-        why: String,
-        /// How long to wait before retrying.
-        retry_after: Duration,
-    },
-    /// A message is invalid. Retrying will not help.
-    #[error("message {id} is invalid: {why}")]
-    Invalid {
-        /// The message's id.
-        id: String,
-        /// The validation error.
-        why: String,
-    },
-    /// This replica has lost the provider's leader lease.
-    #[error(
-        "this replica has lost the provider's leader lease; stop receiving so that another \
-         replica can take over"
-    )]
-    Deposed,
 }
 
 /// The result of delivering one message to the bot.
@@ -437,6 +312,25 @@ pub trait Provider: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Returns the minimum time between two calls to [`Provider::preview`] for one streamed answer
+    /// in `chat`, or `None` if the chat cannot show previews that way. Defaults to `None`.
+    ///
+    /// Without an interval, the bot streams by editing a message if the platform
+    /// [supports edits](Platform::edits). Otherwise, it sends the whole answer at the end.
+    fn preview_interval(&self, _chat: &ChatKey) -> Option<Duration> {
+        None
+    }
+
+    /// Shows the unfinished text of a [streamed answer](crate::Ctx::stream) without sending a
+    /// message. The bot calls this method only if [`Provider::preview_interval`] is set.
+    ///
+    /// The calls for one answer do not overlap, and the final reply is sent after the last text.
+    /// The future is dropped after 10 seconds, or if the lease is lost. An error never fails the
+    /// answer: `Refused` and `WindowClosed` end its previews, and other errors delay the next one.
+    async fn preview(&self, _preview: &Preview<'_>) -> Result<(), SendError> {
+        Ok(())
+    }
+
     /// Returns the id by which the platform will identify a reply if it [reports a
     /// failure](Link::report_failure) later, such as callback data or a `Message-ID`. The result
     /// must depend only on `reply_id`, which is [`Delivery::id`]. Defaults to `None`.
@@ -555,6 +449,14 @@ impl<P: Provider + ?Sized> Provider for Arc<P> {
 
     async fn placeholder(&self, delivery: &Delivery) -> Result<Option<SentId>, SendError> {
         (**self).placeholder(delivery).await
+    }
+
+    fn preview_interval(&self, chat: &ChatKey) -> Option<Duration> {
+        (**self).preview_interval(chat)
+    }
+
+    async fn preview(&self, preview: &Preview<'_>) -> Result<(), SendError> {
+        (**self).preview(preview).await
     }
 
     fn tracking_id(&self, reply_id: &str) -> Option<String> {

@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 
 use super::link::Link;
 use super::{
-    Capabilities, Closed, Delivered, Delivery, Provider, ProviderError, SendError, SendLease,
-    SentId, Webhook,
+    Capabilities, Closed, Delivered, Delivery, Preview, Provider, ProviderError, SendError,
+    SendLease, SentId, Webhook,
 };
 use crate::content::{Choice, Content, Platform, Received};
 use crate::types::{ChatKey, Message};
@@ -26,6 +26,7 @@ use crate::watch;
 
 /// How long a user waits for a reply, and for the bot to be there at all.
 const PATIENCE: Duration = Duration::from_secs(10);
+const PREVIEW_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Numbers what is said, in this whole process: two providers of one id may play two replicas.
 static SAID: AtomicU64 = AtomicU64::new(1);
@@ -63,6 +64,8 @@ struct Transcript {
     questions: BTreeMap<String, String>,
     // How many each user has listened to.
     listened: BTreeMap<ChatKey, usize>,
+    // The text of each preview that differs from the one before it.
+    previews: BTreeMap<ChatKey, Vec<String>>,
     resent: u64,
     // Errors to answer the next sends with, first one first.
     faults: std::collections::VecDeque<SendError>,
@@ -254,6 +257,22 @@ impl Provider for ScriptedProvider {
         self.hear(delivery, content.clone()).await
     }
 
+    fn preview_interval(&self, _chat: &ChatKey) -> Option<Duration> {
+        Some(PREVIEW_INTERVAL)
+    }
+
+    async fn preview(&self, preview: &Preview<'_>) -> Result<(), SendError> {
+        {
+            let mut transcript = self.inner.transcript.lock();
+            let previews = transcript.previews.entry(preview.chat.clone()).or_default();
+            if !preview.text.is_empty() && previews.last().is_none_or(|last| last != preview.text) {
+                previews.push(preview.text.to_owned());
+            }
+        }
+        self.inner.changed.send_modify(|count| *count += 1);
+        Ok(())
+    }
+
     fn send_timeout(&self) -> Duration {
         // An answer that was lost is missed after about a lease.
         Duration::from_secs(15)
@@ -435,6 +454,33 @@ impl ScriptedUser {
     /// Returns the texts of the replies in [`ScriptedUser::heard`].
     pub fn heard_texts(&self) -> Vec<String> {
         self.heard().into_iter().map(|heard| heard.text).collect()
+    }
+
+    /// Returns the previews of [streamed answers](crate::Ctx::stream) that this user has seen, as
+    /// the text before rendering. There is at most one per 50 ms. Previews are not replies.
+    pub fn previews(&self) -> Vec<String> {
+        let transcript = self.provider.inner.transcript.lock();
+        transcript.previews.get(&self.chat).cloned().unwrap_or_default()
+    }
+
+    /// Waits until the latest preview starts with `text`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if no such preview arrives in time.
+    pub async fn sees_preview(&self, text: &str) -> &Self {
+        let mut changed = self.provider.inner.changed.subscribe();
+        let seen = async {
+            while !self.previews().last().is_some_and(|last| last.starts_with(text)) {
+                // The sender is kept by the provider, which `self` keeps.
+                let _ = changed.changed().await;
+            }
+        };
+        if tokio::time::timeout(PATIENCE, seen).await.is_err() {
+            let (chat, seen) = (&self.chat, self.previews());
+            panic!("{chat} waited {PATIENCE:?} for the preview {text:?}, but saw only {seen:?}");
+        }
+        self
     }
 
     async fn next(&self, wanted: &str) -> Heard {

@@ -141,11 +141,11 @@ pub(super) async fn load_intact(host: &dyn Host) -> Result<(), StoreError> {
     damage.map_or(Ok(()), |why| Err(StoreError::Undecodable { key: host.ledger_row().key, why }))
 }
 
-/// Commits `record` after the operation `with`. The caller holds [`Ledger::writing`] and has loaded the row.
+/// Commits `record` after the operations `with`. The caller holds [`Ledger::writing`] and has loaded the row.
 pub(super) async fn append(
     host: &dyn Host,
     record: &Record,
-    with: Option<Op>,
+    with: Vec<Op>,
 ) -> Result<(), CommitError> {
     let (mut records, expect) = {
         let mut copy = host.ledger().copy.lock();

@@ -14,7 +14,7 @@
 mod error;
 mod key;
 pub(crate) mod ledger;
-mod once;
+pub(crate) mod once;
 pub(crate) mod position;
 pub(crate) mod record;
 pub(crate) mod run;

@@ -18,7 +18,7 @@ const RESULT_BYTES_MAX: usize = 64 * 1024;
 /// The argument of a [recorded call](Once)'s closure.
 #[derive(Clone, Debug)]
 pub struct Call {
-    key: String,
+    pub(crate) key: String,
 }
 
 impl Call {
@@ -79,16 +79,13 @@ impl<'c, T: Serialize + DeserializeOwned + 'c> Once<'c, T> {
         Fut: Future<Output = Result<T, E>> + Send + 'c,
         E: Into<BoxError>,
     {
-        let run = match name.len() {
-            1..=NAME_BYTES_MAX => run,
-            _ => Err(CallError::InvalidName { name: name.clone(), max: NAME_BYTES_MAX }.into()),
-        };
+        let run = check_name(&name).and(run);
         let own_name = name.clone();
         let perform: Perform<'c> = Box::new(move |key| {
             let called = call(Call { key });
             Box::pin(async move {
                 let result: T = called.await.map_err(Into::<BoxError>::into)?;
-                encode(own_name, &result).map_err(BoxError::from)
+                Ok((encode(own_name, &result)?, Vec::new()))
             })
         });
         let result_type = without_paths(std::any::type_name::<T>());
@@ -102,15 +99,9 @@ impl<'c, T: Serialize + DeserializeOwned + 'c> Once<'c, T> {
     ///
     /// The input must serialize to the same JSON on every run, so do not pass a `HashSet`.
     pub fn about<I: Serialize + ?Sized>(mut self, input: &I) -> Self {
-        match serde_json::to_value(input) {
-            Ok(mut input) => {
-                input.sort_all_objects();
-                self.request.about = Some(digest(&input.to_string()));
-            }
-            Err(error) => {
-                let (name, why) = (self.request.name.clone(), error.to_string());
-                self.run = Err(CallError::InvalidInput { name, why }.into());
-            }
+        match input_digest(&self.request.name, input) {
+            Ok(about) => self.request.about = Some(about),
+            Err(error) => self.run = Err(error),
         }
         self
     }
@@ -172,8 +163,26 @@ impl<'c, T: Serialize + DeserializeOwned + 'c> IntoFuture for AtMostOnce<'c, T> 
     }
 }
 
+pub(crate) fn check_name(name: &str) -> Result {
+    match name.len() {
+        1..=NAME_BYTES_MAX => Ok(()),
+        _ => Err(CallError::InvalidName { name: name.to_owned(), max: NAME_BYTES_MAX }.into()),
+    }
+}
+
+/// Returns the digest of the input of the call `name`.
+pub(crate) fn input_digest<I: Serialize + ?Sized>(name: &str, input: &I) -> Result<String> {
+    let invalid = |why: String| CallError::InvalidInput { name: name.to_owned(), why };
+    let mut input = serde_json::to_value(input).map_err(|error| invalid(error.to_string()))?;
+    input.sort_all_objects();
+    Ok(digest(&input.to_string()))
+}
+
 /// Returns a result as JSON. It must also decode, or every later run would fail.
-fn encode<T: Serialize + DeserializeOwned>(name: String, result: &T) -> Result<String, CallError> {
+pub(crate) fn encode<T: Serialize + DeserializeOwned>(
+    name: String,
+    result: &T,
+) -> Result<String, CallError> {
     let json = serde_json::to_string(result);
     match json.and_then(|json| serde_json::from_str::<T>(&json).map(drop).map(|()| json)) {
         Ok(json) if json.len() <= RESULT_BYTES_MAX => Ok(json),

@@ -13,7 +13,7 @@ use super::record::{Outcome, Owner, Record};
 use super::tally::{Place, Tally};
 use crate::bot::error::{BoxError, Result};
 use crate::coordinator::error::LostReason;
-use crate::store::{CommitError, StoreError};
+use crate::store::{CommitError, Op, StoreError};
 
 /// The number of calls of one message, visit or job occurrence.
 const CALLS_MAX: usize = 256;
@@ -40,15 +40,17 @@ pub(crate) struct Run {
     pub(crate) is_resumed: bool,
 }
 
-/// Makes a call with the given idempotency key, and returns the result as JSON.
-pub(super) type Perform<'c> = Box<dyn FnOnce(String) -> BoxFuture<'c, Result<String>> + Send + 'c>;
+/// Makes a call with the given idempotency key. Returns the result as JSON, and the idempotent operations to commit
+/// together with its record.
+pub(crate) type Perform<'c> =
+    Box<dyn FnOnce(String) -> BoxFuture<'c, Result<(String, Vec<Op>)>> + Send + 'c>;
 
-pub(super) struct Request<'c> {
-    pub(super) name: String,
-    pub(super) about: Option<String>,
-    pub(super) result_type: String,
-    pub(super) at_most_once: bool,
-    pub(super) perform: Perform<'c>,
+pub(crate) struct Request<'c> {
+    pub(crate) name: String,
+    pub(crate) about: Option<String>,
+    pub(crate) result_type: String,
+    pub(crate) at_most_once: bool,
+    pub(crate) perform: Perform<'c>,
 }
 
 /// A call in progress. Unless it succeeds, dropping it leaves its place to a retry.
@@ -95,7 +97,7 @@ impl Run {
     }
 
     /// Returns the call's result as JSON, or `None` if an at-most-once call is in doubt.
-    pub(super) async fn call(&self, request: Request<'_>) -> Result<Option<String>> {
+    pub(crate) async fn call(&self, request: Request<'_>) -> Result<Option<String>> {
         let place = self.tally.lock().take_place(&request.name, request.about.clone());
         let mut attempt = Attempt { run: self, place, failure: None, succeeded: false };
         let result = match self.is_recorded {
@@ -145,14 +147,14 @@ impl Attempt<'_> {
         let nonce = || crate::env::uuid().to_string();
         let key = self.key(self.run.tally.lock().nonce.get_or_insert_with(nonce));
         self.place.finished = Some(self.record(Outcome::Begun));
-        Ok(Some((request.perform)(key).await?))
+        Ok(Some((request.perform)(key).await?.0))
     }
 
     async fn recorded(&mut self, host: &dyn Host, request: Request<'_>) -> Result<Option<String>> {
         let Request { result_type, at_most_once, perform, .. } = request;
         self.await_support(host).await?;
         if let Some(finished) = self.place.finished.clone() {
-            self.save(host, &finished).await?;
+            self.save(host, &finished, &[]).await?;
         }
         if let Some(found) = self.find(host).await? {
             let name = self.name();
@@ -177,16 +179,16 @@ impl Attempt<'_> {
         self.check_limits(host)?;
         let key = self.key(&key::salt(host).await.map_err(|error| self.store_error(error))?);
         if at_most_once {
-            self.save(host, &self.record(Outcome::Begun)).await?;
+            self.save(host, &self.record(Outcome::Begun), &[]).await?;
         }
         // The step may have blocked its thread since this poll began.
         host.permit().valid().await;
         self.check(host)?;
         self.failure = Some("the call was canceled".to_owned());
-        let result = perform(key).await?;
+        let (result, with) = perform(key).await?;
         let record = self.record(Outcome::Done { result_type, result: result.clone() });
         self.place.finished = Some(record.clone());
-        self.save(host, &record).await?;
+        self.save(host, &record, &with).await?;
         Ok(Some(result))
     }
 
@@ -248,7 +250,7 @@ impl Attempt<'_> {
     }
 
     /// Makes a record durable. It retries for as long as the lease is held, because giving up could repeat the call.
-    async fn save(&self, host: &dyn Host, record: &Record) -> Result<(), CallError> {
+    async fn save(&self, host: &dyn Host, record: &Record, with: &[Op]) -> Result<(), CallError> {
         self.run.mark_used(record.id);
         let _writing = host.ledger().writing.lock().await;
         loop {
@@ -275,7 +277,7 @@ impl Attempt<'_> {
             if let Some(id) = rival {
                 return if id == record.id { Ok(()) } else { Err(superseded()) };
             }
-            match ledger::append(host, record, None).await {
+            match ledger::append(host, record, with.to_vec()).await {
                 Ok(()) => return Ok(()),
                 Err(CommitError::Superseded { .. }) => {}
                 Err(CommitError::Unavailable { .. } | CommitError::OutcomeUnknown { .. }) => {

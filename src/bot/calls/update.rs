@@ -105,7 +105,7 @@ impl Updating<'_> {
         let before = before.filter(|before| bytes + before.len() <= BEFORE_BYTES_MAX);
         let update = Update { site: self.site.clone(), before, after };
         let record = self.run.record(self.name, answer.clone(), Outcome::Updated(update));
-        ledger::append(&**host, &record, Some(put)).await?;
+        ledger::append(&**host, &record, vec![put]).await?;
         self.run.mark_used(record.id);
         Ok(())
     }

@@ -10,6 +10,7 @@
 //! | `outbox` | sends what turns have committed, in order, once |
 //! | `tagged`, `tag_rows`, `tags` | edit and delete the messages that a tag covers |
 //! | `drafts` | finds the edits that need not be sent |
+//! | `preview`, `preview_edits` | show a streamed answer before its final reply exists |
 //! | `unsent` | reads what is to be sent next, and what of it is in doubt |
 //! | `send` | one send, for as long as its lease is renewed |
 //! | `failures` | failures that a platform reports late |
@@ -21,11 +22,13 @@ pub(crate) mod failures;
 pub(crate) mod files;
 pub(crate) mod later;
 pub(crate) mod outbox;
+pub(crate) mod preview;
+pub(crate) mod preview_edits;
 pub(crate) mod priority;
 pub(crate) mod record;
 pub(crate) mod send;
 mod tag_rows;
-mod tagged;
+pub(crate) mod tagged;
 pub(crate) mod tags;
 pub(crate) mod undelivered;
 pub(crate) mod undelivered_rows;

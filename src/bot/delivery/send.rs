@@ -76,7 +76,11 @@ pub(crate) fn ask_under(
 }
 
 /// Until when this session may send by a provider, as far as is known now; `None` once it may not.
-fn may_send_until(services: &Services, provider: &str, me: Incarnation) -> Option<BootInstant> {
+pub(super) fn may_send_until(
+    services: &Services,
+    provider: &str,
+    me: Incarnation,
+) -> Option<BootInstant> {
     if services.leads.borrow().get(provider) == Some(&false) {
         return None;
     }
@@ -84,7 +88,7 @@ fn may_send_until(services: &Services, provider: &str, me: Incarnation) -> Optio
 }
 
 /// Resolves once this session may not send by a provider any more.
-async fn lost(services: &Services, provider: &str, me: Incarnation) {
+pub(super) async fn lost(services: &Services, provider: &str, me: Incarnation) {
     let (mut leads, mut sessions) = (services.leads.subscribe(), services.sender.sessions());
     let told = async {
         while let Some(until) = may_send_until(services, provider, me) {

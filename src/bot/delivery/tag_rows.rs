@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::send::back_off;
-use super::tags::row_of;
+use super::tags::{STREAM_PREFIX, row_of};
 use crate::bot::services::Services;
 use crate::store::row_kinds::note_member;
 use crate::store::{Authority, CommitError, Consistency, Expect, Feature, Op, RowKey, StoreError};
@@ -17,6 +17,8 @@ use crate::types::ChatKey;
 
 /// How long a tag is stored after its last new message.
 const KEPT_MS: u64 = 30 * 24 * 3_600_000;
+/// The same for a streamed answer, whose tag is needed only until its final reply is delivered or abandoned.
+const STREAM_KEPT_MS: u64 = 2 * 24 * 3_600_000;
 /// The attempts to write a row. Their delays outlast an election.
 const WRITE_ATTEMPTS: u32 = 7;
 /// The most messages that wait for their deletion. Older ones stay in the chat.
@@ -70,6 +72,7 @@ impl Record {
 pub(super) struct TagRow<'a> {
     services: &'a Services,
     row: RowKey,
+    ttl_ms: u64,
     /// Lets a group find this participant's tags when its key changes.
     member: Option<Op>,
     stored: Record,
@@ -81,7 +84,8 @@ impl<'a> TagRow<'a> {
     pub(super) fn new(services: &'a Services, chat: &ChatKey, tag: &str) -> Self {
         let row = row_of(chat, tag);
         let member = note_member(chat, KEPT_MS).filter(|_| services.fenced_store);
-        Self { services, row, member, stored: Record::default(), record: Record::default() }
+        let ttl_ms = if tag.starts_with(STREAM_PREFIX) { STREAM_KEPT_MS } else { KEPT_MS };
+        Self { services, row, ttl_ms, member, stored: Record::default(), record: Record::default() }
     }
 
     fn second_row(&self) -> RowKey {
@@ -111,6 +115,15 @@ impl<'a> TagRow<'a> {
 
     /// Writes the record if it has changed.
     pub(super) async fn write(&mut self) -> Result<(), CommitError> {
+        self.write_as(&Authority::Nobody, || None).await
+    }
+
+    /// Like [`TagRow::write`], but requires a lease, and adds the operation that `with` returns to the commit.
+    pub(super) async fn write_as(
+        &mut self,
+        writer: &Authority<'_>,
+        with: impl FnOnce() -> Option<Op>,
+    ) -> Result<(), CommitError> {
         if self.record == self.stored {
             return Ok(());
         }
@@ -119,26 +132,33 @@ impl<'a> TagRow<'a> {
         let first_id = self.record.first_id();
         let json = first_id.map(|_| json);
         if self.services.store.supports(Feature::Version9) {
-            self.put(self.row.clone(), json).await?;
+            self.put(writer, self.row.clone(), json, with()).await?;
         } else {
-            self.put(self.second_row(), json).await?;
-            self.put(self.row.clone(), first_id.map(|id| id.as_bytes().to_vec())).await?;
+            self.put(writer, self.second_row(), json, with()).await?;
+            self.put(writer, self.row.clone(), first_id.map(|id| id.as_bytes().to_vec()), None)
+                .await?;
         }
         self.stored = self.record.clone();
         Ok(())
     }
 
     /// Writes or deletes one row. A custom store may not accept several operations in a commit.
-    async fn put(&self, row: RowKey, value: Option<Vec<u8>>) -> Result<(), CommitError> {
+    async fn put(
+        &self,
+        writer: &Authority<'_>,
+        row: RowKey,
+        value: Option<Vec<u8>>,
+        with: Option<Op>,
+    ) -> Result<(), CommitError> {
         let Services { store, clock, .. } = self.services;
         let op = match value {
-            Some(value) => Op::Put { row, value, expect: Expect::Any, ttl_ms: Some(KEPT_MS) },
+            Some(value) => Op::Put { row, value, expect: Expect::Any, ttl_ms: Some(self.ttl_ms) },
             None => Op::Delete { row, expect: Expect::Any },
         };
-        let ops: Vec<Op> = [op].into_iter().chain(self.member.clone()).collect();
+        let ops: Vec<Op> = [op].into_iter().chain(self.member.clone()).chain(with).collect();
         let mut attempt = 1;
         loop {
-            match store.commit(Authority::Nobody, ops.clone()).await {
+            match store.commit(writer.clone(), ops.clone()).await {
                 Err(error)
                     if attempt < WRITE_ATTEMPTS
                         && (error.is_retryable()

@@ -5,14 +5,14 @@
 //! order. Old messages are deleted only after the last part has arrived.
 
 use super::tag_rows::{Record, Shown, TagRow};
-use super::tags::digest;
+use super::tags::{STREAM_PREFIX, digest};
 use crate::bot::services::Services;
 use crate::content::{Change, Content, Part};
 use crate::provider::{Delivery, Provider, SendError, SendLease, SentId};
 use crate::store::Feature;
 
 /// Returns a digest of what the user sees of a part.
-fn content_digest(content: &Content) -> String {
+pub(super) fn content_digest(content: &Content) -> String {
     let mut content = content.clone();
     (content.tag, content.change, content.part, content.quote) = (None, None, None, None);
     // Strings, numbers and the JSON of a native form always serialize.
@@ -179,15 +179,16 @@ impl Tagged<'_> {
     /// Returns whether to store the digest of this part, which saves the call for an unchanged part.
     ///
     /// The last part changes with every draft, so its digest would cost two writes per edit. A replica of an
-    /// earlier release edits a message without updating the digest.
+    /// earlier release edits a message without updating the digest. Nothing edits the final reply of a stream.
     fn remembers_content(&self) -> bool {
         !self.part.is_last()
+            && !self.part.tag.starts_with(STREAM_PREFIX)
             && self.services.store.supports(Feature::Version9)
             && self.services.platforms.get(self.provider.id()).is_some_and(|one| one.edits)
     }
 }
 
 /// Returns whether a send that fails with this error is not retried.
-fn is_final(error: &SendError) -> bool {
+pub(crate) fn is_final(error: &SendError) -> bool {
     matches!(error, SendError::Refused { .. } | SendError::WindowClosed { .. })
 }

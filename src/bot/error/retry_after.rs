@@ -79,15 +79,7 @@ impl RetryAfter {
 
     /// Returns the delay that the failed handler, step or job requested, if it is not zero.
     pub(crate) fn requested_by(error: &RuntimeError, wall_ms: u64) -> Option<Duration> {
-        let (RuntimeError::Handler { source, .. }
-        | RuntimeError::Step { source, .. }
-        | RuntimeError::Job { source, .. }) = error
-        else {
-            return None;
-        };
-        let first: &(dyn Error + 'static) = &**source;
-        let chain = std::iter::successors(Some(first), |&error| error.source());
-        let found = chain.take(SOURCES_MAX).find_map(|error| error.downcast_ref::<Self>())?;
+        let found = sources(error).find_map(|error| error.downcast_ref::<Self>())?;
         Some(found.delay(wall_ms)).filter(|delay| !delay.is_zero())
     }
 
@@ -102,6 +94,17 @@ impl RetryAfter {
         };
         delay.min(Self::MAX)
     }
+}
+
+/// Returns the error of a failed handler, step or job, followed by its sources.
+pub(super) fn sources(error: &RuntimeError) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    let first: Option<&(dyn Error + 'static)> = match error {
+        RuntimeError::Handler { source, .. }
+        | RuntimeError::Step { source, .. }
+        | RuntimeError::Job { source, .. } => Some(&**source),
+        _ => None,
+    };
+    std::iter::successors(first, |&error| error.source()).take(SOURCES_MAX)
 }
 
 fn seconds(text: &str) -> Option<Duration> {

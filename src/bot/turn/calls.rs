@@ -110,7 +110,7 @@ impl<S> Convo<S> {
         Once::new(self.step_run().map_err(BoxError::from), name.into(), call)
     }
 
-    fn step_run(&self) -> Result<Run, ConvoError> {
+    pub(super) fn step_run(&self) -> Result<Run, ConvoError> {
         let core = self.core();
         Ok(core.calls.run(self.turn_scope()?, &core.id, core.step().0))
     }

@@ -11,7 +11,7 @@ use super::timers;
 use crate::bot::conversation::checkpoint;
 use crate::bot::conversation::checkpoint::Keeping;
 use crate::bot::delivery::send::back_off;
-use crate::bot::error::{EnterError, RetryAfter, RuntimeError};
+use crate::bot::error::{EnterError, NoRetry, RetryAfter, RuntimeError};
 use crate::bot::services::live_chats::{Held, Live, LiveRow};
 use crate::bot::services::send_state::Sender;
 use crate::bot::services::{Phase, retry_delay};
@@ -57,6 +57,12 @@ impl TurnRun {
         if matches!(end, End::Waits(_) | End::Over | End::Unanswered | End::Stopped(_)) {
             self.scope.finish_edits().await;
         }
+        let is_given_up = matches!(&end, End::Failed(error)
+            if self.scope.check().is_ok() && self.is_given_up(error));
+        if self.scope.has_open_previews() && !self.has_next_attempt(&end, is_given_up) {
+            let has_failed = matches!(end, End::Failed(_) | End::Lost(_));
+            Box::pin(self.finish_previews(has_failed)).await;
+        }
         // A call that failed for a lost turn may have been swallowed by the step: ask the turn.
         let end = match (end, self.scope.check()) {
             (End::Lost(reason), _) | (_, Err(reason)) => End::Lost(reason),
@@ -67,7 +73,7 @@ impl TurnRun {
             End::Over | End::Unanswered => self.commit(After::Over, held).await,
             End::Stopped(live) => self.commit(After::Same(live), held).await,
             End::Lost(reason) => self.lost(reason),
-            End::Failed(error) if self.is_given_up(&error) => {
+            End::Failed(error) if is_given_up => {
                 self.runtime.events.error(Some(self.chat()), error);
                 // Nothing of the attempt counts.
                 drop((
@@ -96,8 +102,39 @@ impl TurnRun {
 
     /// Whether the bot's author says that another try is of no use.
     fn is_given_up(&self, error: &RuntimeError) -> bool {
-        let again = self.runtime.retry_if.as_ref().filter(|_| self.scope.journaled().is_some());
-        again.is_some_and(|again| !again(error, self.attempt))
+        let again = self.runtime.retry_if.as_ref();
+        self.scope.journaled().is_some()
+            && (NoRetry::is_requested_by(error)
+                || again.is_some_and(|again| !again(error, self.attempt)))
+    }
+
+    /// Returns `true` if another attempt at the message follows a turn that ends this way.
+    fn has_next_attempt(&self, end: &End, is_given_up: bool) -> bool {
+        let known = self.runtime.coordinator.interruptions(self.scope.turn());
+        let is_last = known.map_or(self.attempt as usize > PAUSES.len(), |known| known.left <= 1);
+        self.scope.journaled().is_some()
+            && match end {
+                End::Failed(_) | End::Lost(LostReason::Settled) => !is_given_up && !is_last,
+                End::Lost(_) => true,
+                _ => false,
+            }
+    }
+
+    /// Removes the previews of unfinished streams (guarantee AS6). `has_failed` means that the turn has no last commit.
+    async fn finish_previews(&self, has_failed: bool) {
+        if self.scope.check().is_err() {
+            return;
+        }
+        if !has_failed || self.scope.journaled().is_none() {
+            return self.scope.withdraw_previews().await;
+        }
+        // The attempt's other replies do not count.
+        drop(self.scope.take_said());
+        self.scope.withdraw_previews().await;
+        let deletions: Vec<Op> = self.scope.sends(self.scope.take_said()).collect();
+        if let Err(error) = self.written(&deletions).await {
+            tracing::warn!(chat = %self.scope.shown(), %error, "failed to delete a preview; it stays in the chat");
+        }
     }
 
     /// Keeps a conversation that waits, its timer armed.

@@ -36,6 +36,7 @@
 //! | `run_step` | runs the author's code until it ends, waits or runs out of time |
 //! | `early_commit` | commits inside a long step |
 //! | `calls` | connects recorded calls to the turn |
+//! | `stream` | streamed answers |
 //! | `commit` | the one commit at the end |
 //! | `failure_notice` | notifies a user whose message was abandoned |
 //! | `forward` | forwards the messages that a stopping replica will not start |
@@ -69,6 +70,7 @@ pub(crate) mod runtime;
 pub(crate) mod scope;
 pub(crate) mod state;
 pub(crate) mod step_timer;
+pub(crate) mod stream;
 mod taps;
 pub(crate) mod timers;
 pub(crate) mod turn_loop;

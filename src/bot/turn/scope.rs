@@ -13,6 +13,7 @@ mod pause;
 mod reply;
 mod run_state;
 mod sent;
+mod streams;
 mod typing;
 mod waits;
 
@@ -94,6 +95,7 @@ pub(crate) struct Scope {
     /// The message's first ticket, if it is a retried dead letter.
     pub(super) retried: Option<TicketId>,
     run: run_state::RunState,
+    streams: streams::Streams,
 }
 
 struct Said {
@@ -161,6 +163,7 @@ impl Scope {
             sent: Mutex::default(),
             waits: Mutex::default(),
             run: run_state::RunState::new(attempt),
+            streams: streams::Streams::default(),
             pauses,
             calls: Ledger::default(),
             retried,
@@ -276,7 +279,7 @@ impl Scope {
     }
 
     /// Gives the running step its full time again.
-    pub(super) fn restart_step_timeout(&self) {
+    pub(crate) fn restart_step_timeout(&self) {
         self.said.lock().step_started = self.now();
     }
 
@@ -337,7 +340,10 @@ impl Scope {
             false => self.services.store.commit(self.authority(), ops).await,
         };
         match &written {
-            Ok(_) => self.deliver(said).await,
+            Ok(_) => {
+                self.deliver(said).await;
+                self.streams.committed(said.len());
+            }
             Err(CommitError::OutcomeUnknown { .. }) => self.turn.mark_uncertain(),
             Err(_) => {}
         }

@@ -1,6 +1,7 @@
 //! Takes granted turns and has each worked on; messages whose process ended, apart from others
 //! ([`super::interrupted`]).
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use tokio::sync::OwnedSemaphorePermit;
@@ -117,10 +118,20 @@ pub(crate) async fn work(
         biased;
         () = run.run(&mut held) => {}
         never = run.scope.repeat_typing() => match never {},
+        never = make_room_once_streaming(&run), if attempt > 1 => match never {},
     }
     drop(run);
     let now = services.clock.now();
     services.activity.handled(now, now - began);
+}
+
+/// Lets the next interrupted message start when this one begins to stream. A stream takes seconds, so most answers
+/// would otherwise stand still after a failover. A message that was interrupted repeatedly stays isolated.
+async fn make_room_once_streaming(run: &TurnRun) -> Infallible {
+    run.scope.stream_started().await;
+    let room = &run.runtime.apart.room;
+    run.places.lock().retain(|one| one.num_permits() > 1 || !Arc::ptr_eq(one.semaphore(), room));
+    std::future::pending().await
 }
 
 /// Handles a message again when its time has come, or abandons it if crashes have used up its attempts.

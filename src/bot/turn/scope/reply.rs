@@ -125,6 +125,7 @@ impl Scope {
         };
         if self.holding.load(Ordering::Acquire) {
             self.said.lock().pending.push_back(send);
+            self.streams.queued();
             return Ok(());
         }
         if capabilities.listed > 0 {

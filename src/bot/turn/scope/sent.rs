@@ -35,6 +35,9 @@ struct Record {
     count: u64,
     replies: Vec<Reply>,
     notes: Vec<PendingNote>,
+    /// The ids of the streams that may have a preview and have no final reply.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    previews: Vec<String>,
 }
 
 /// The replies of this message, in all attempts.
@@ -132,7 +135,8 @@ impl Scope {
         let Some(record) = record.filter(|record| record.message == self.message.id) else {
             return Ok(());
         };
-        let Record { count, replies, notes, .. } = record;
+        let Record { count, replies, notes, previews, .. } = record;
+        *self.streams.open.lock() = previews;
         let earlier = replies.len();
         *self.sent.lock() = Sent { replies, earlier, count, is_stored: true, ..Sent::default() };
         self.said.lock().remembered = notes.into_iter().map(PendingNote::into_note).collect();
@@ -173,13 +177,19 @@ impl Scope {
 
     /// Returns the write of the record for an early commit of these replies.
     pub(super) fn sent_write(&self, said: &[Outgoing]) -> Option<Op> {
-        if said.is_empty() || !self.tracks_sent() {
+        if said.is_empty() { None } else { self.sent_record() }
+    }
+
+    /// Returns the write of the record. Every reply that it lists must be committed no later than this write.
+    pub(super) fn sent_record(&self) -> Option<Op> {
+        if !self.tracks_sent() {
             return None;
         }
         let notes = PendingNote::newest(&self.said.lock().remembered);
         let (row, mut sent) = (SENT_REPLIES.of(self.chat()), self.sent.lock());
         let replies = sent.replies[sent.replies.len().saturating_sub(REPLIES_MAX)..].to_vec();
-        let record = Record { message: self.message.id.clone(), count: sent.count, replies, notes };
+        let (message, previews) = (self.message.id.clone(), self.streams.open.lock().clone());
+        let record = Record { message, count: sent.count, replies, notes, previews };
         if !std::mem::replace(&mut sent.is_stored, true) {
             self.write_at_end(Op::Delete { row: row.clone(), expect: Expect::Any });
         }

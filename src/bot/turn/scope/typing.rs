@@ -25,6 +25,10 @@ impl Typing {
 }
 
 impl Scope {
+    pub(crate) fn stop_typing(&self) {
+        self.typing.stop();
+    }
+
     /// Shows the typing indicator now, and has [`Scope::repeat_typing`] renew it.
     pub(crate) async fn start_typing(&self) -> Result<(), ReplyError> {
         self.typing.is_on.store(true, Ordering::Release);
