@@ -9,20 +9,29 @@ use crate::provider::webhook::unavailable;
 use crate::store::Store;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns the result of `handle`, or 503 if there is an outage before or while it runs.
 pub(super) async fn fail_fast(
     store: &dyn Store,
     handle: impl Future<Output = WebhookResponse>,
 ) -> WebhookResponse {
-    let reject = |why| unavailable(why, Duration::from_secs(1));
-    if let Some(why) = confirmed(store).await {
-        return reject(why);
+    match store.outage() {
+        Some(why) => unavailable(why, RETRY_AFTER),
+        None => fail_if_stuck(store, handle).await,
     }
+}
+
+/// Returns the result of `handle`, or 503 if it is still waiting during an outage. A request that does not need the
+/// cluster, such as a platform's verification request, is served as usual.
+pub(super) async fn fail_if_stuck(
+    store: &dyn Store,
+    handle: impl Future<Output = WebhookResponse>,
+) -> WebhookResponse {
     let outage = async {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            if let Some(why) = confirmed(store).await {
+            if let Some(why) = store.outage() {
                 return why;
             }
         }
@@ -30,13 +39,6 @@ pub(super) async fn fail_fast(
     tokio::select! {
         biased;
         response = handle => response,
-        why = outage => reject(why),
+        why = outage => unavailable(why, RETRY_AFTER),
     }
-}
-
-/// Checks twice: a process that was paused has not heard from its peers either.
-async fn confirmed(store: &dyn Store) -> Option<String> {
-    store.outage()?;
-    tokio::time::sleep(CHECK_EVERY).await;
-    store.outage()
 }

@@ -172,8 +172,10 @@ async fn handle(
         (answer, rest) = hook.handle_streaming(asked, link, store).await;
         answer
     };
-    let mut answer =
-        if is_post { outage::fail_fast(&**store, handled).await } else { handled.await };
+    let mut answer = match is_post {
+        true => outage::fail_fast(&**store, handled).await,
+        false => outage::fail_if_stuck(&**store, handled).await,
+    };
     let Some(rest) = rest else { return respond(answer) };
     // Charged now, while the request can still be rejected with a status.
     let first = stream::iter([Ok(unread.charge(std::mem::take(&mut answer.body))?)]);

@@ -82,6 +82,8 @@ pub(crate) struct Member {
     caught_up: AtomicBool,
     /// Whether the group has had its time to do without this node; never goes back.
     pub(crate) prepared_stop: AtomicBool,
+    /// Whether this node has been unable to commit for an election timeout.
+    pub(crate) has_outage: AtomicBool,
     incoming: PathBuf,
 }
 
@@ -135,6 +137,7 @@ impl Member {
             heard_leader: Mutex::new(None),
             caught_up: AtomicBool::new(false),
             prepared_stop: AtomicBool::new(false),
+            has_outage: AtomicBool::new(false),
             incoming,
         }
     }

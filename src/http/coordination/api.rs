@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::BootInstant;
-use crate::group::{Group, look};
+use crate::group::{Group, Unavailable, look};
 use crate::http::error::ApiError;
 use crate::http::gate::Gate;
 use crate::machine::{Command, IdempotencyKey, Reply, SessionKind};
@@ -56,6 +56,14 @@ impl Api {
         self.group.clock().now() + self.options.deadline
     }
 
+    /// Rejects a call at once if this node knows that it has no quorum. During an election, a call waits.
+    fn check_quorum(&self) -> Result<(), ApiError> {
+        match self.group.outage() {
+            Some(why @ Unavailable::NoQuorum { .. }) => Err(ApiError::NotExecuted(why)),
+            _ => Ok(()),
+        }
+    }
+
     /// Executes a command, once for its idempotency key where the caller sent one. What refuses
     /// any command alike comes back as an error; the rest is the caller's to read.
     pub(crate) async fn execute(
@@ -66,6 +74,7 @@ impl Api {
         command: Command,
         deadline: BootInstant,
     ) -> Result<Reply, ApiError> {
+        self.check_quorum()?;
         let command = match once {
             None => command,
             Some(Once { key, fingerprint }) => Command::Keyed {
@@ -84,6 +93,7 @@ impl Api {
 
     /// Returns once this node has applied all that was committed when it was called.
     pub(crate) async fn barrier(&self) -> Result<(), ApiError> {
+        self.check_quorum()?;
         // A read that was not made changed nothing, so this is certain.
         self.group.barrier(self.deadline()).await.map_err(ApiError::NotExecuted)
     }

@@ -15,6 +15,7 @@ pub(crate) mod compaction;
 pub(crate) mod dedupe_window;
 pub(crate) mod low_disk;
 pub(crate) mod options;
+mod outage;
 pub(crate) mod raft_settings;
 pub(crate) mod shared;
 pub(crate) mod start;
@@ -343,13 +344,7 @@ impl Group for Node {
     }
 
     fn outage(&self) -> Option<Unavailable> {
-        let why = self.inner.member().map_or_else(Some, |member| member.unavailable_reason());
-        match why {
-            // A reachable majority is about to elect a leader.
-            Some(Unavailable::NoQuorum { reachable, voters }) if reachable * 2 > voters => None,
-            Some(why) => Some(why),
-            None => self.inner.write_obstacle().map(|why| Unavailable::NotServing { why }),
-        }
+        outage::confirmed(&self.inner)
     }
 
     fn is_durable(&self) -> bool {

@@ -9,7 +9,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::error::Fatal;
 
 use super::shared::NodeState;
-use super::{bootstrap, compaction, dedupe_window, low_disk};
+use super::{bootstrap, compaction, dedupe_window, low_disk, outage};
 use crate::group::Unavailable;
 use crate::machine::archive::BACKLOG_STEP_MS;
 use crate::machine::{Command, Machine};
@@ -43,6 +43,7 @@ pub(crate) fn spawn(inner: &Arc<NodeState>, member: &Arc<Member>) {
         Box::pin(finish_archiving(member.clone())),
         Box::pin(fire_deadlines(member.clone())),
         Box::pin(watch_quorum(member.clone())),
+        Box::pin(outage::watch(inner.clone(), member.clone())),
         Box::pin(catch_up(member.clone())),
         Box::pin(change::tend(member.clone())),
         Box::pin(versions::tend(member.clone())),
