@@ -6,15 +6,18 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::load::Spread;
-use super::mode::{Kill, Mode};
+use super::mode::{Kill, Mode, Takeover};
 use super::net::Net;
+use super::suspicions::Case;
 use crate::cli::node_args::RunArgs;
 
 /// What `bench` measures.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Measurement {
-    /// Measure how long failover takes after a replica crashes, freezes, is partitioned or stops
+    /// Measure how long failover takes after a server is lost, or a replica crashes, freezes or stops
     Failover(FailoverArgs),
+    /// Count takeovers of healthy replicas on a busy host, a lossy link, or with blocking handlers
+    Suspicions(SuspicionsArgs),
     /// Check that renewed leases never expire, on an idle or a fully loaded machine
     Leases(LeasesArgs),
     /// Measure webhook response time while handlers are slow
@@ -44,15 +47,20 @@ pub(crate) struct OutputArgs {
 /// `bench failover`.
 #[derive(Debug, Args)]
 pub(crate) struct FailoverArgs {
-    /// Number of failovers to measure
-    #[arg(long, default_value_t = 60, value_name = "N")]
-    pub(crate) runs: usize,
-    /// Which replica to fail in each run
-    #[arg(long, value_enum, default_value = "both")]
-    pub(crate) kill: Kill,
-    /// How the replica fails, and whether a supervisor reports it
-    #[arg(long, value_enum, default_value = "supervised")]
-    pub(crate) mode: Mode,
+    /// Number of failovers: per row in the default report and for lost-server [default: 100], otherwise
+    /// in total [default: 60]
+    #[arg(long, value_name = "N")]
+    pub(crate) runs: Option<usize>,
+    /// Which replica to fail in each run [default: both]
+    #[arg(long, value_enum)]
+    pub(crate) kill: Option<Kill>,
+    /// How the replica fails, and whether a supervisor reports it [default: supervised and then
+    /// lost-server; only supervised if --kill, --nodes, --load or --lease is set]
+    #[arg(long, value_enum)]
+    pub(crate) mode: Option<Mode>,
+    /// Which `takeover` settings to measure for a lost server
+    #[arg(long, value_enum, default_value = "both", value_name = "SETTING")]
+    pub(crate) takeover: Takeover,
     /// Number of nodes: 3 or 5
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = nodes_of_a_bench)]
     pub(crate) nodes: usize,
@@ -69,6 +77,22 @@ pub(crate) struct FailoverArgs {
     /// Lease duration of the replicas [default: 1s if failover waits for the lease, otherwise 1m]
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(crate) lease: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+/// `bench suspicions`.
+#[derive(Debug, Args)]
+pub(crate) struct SuspicionsArgs {
+    /// Cases to run at the same time, separated by commas
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "busy,lossy,blocking")]
+    pub(crate) case: Vec<Case>,
+    /// Duration of the measurement, including the adaptation
+    #[arg(long, default_value = "10m", value_name = "TIME", value_parser = time)]
+    pub(crate) duration: Duration,
+    /// Initial period in which the wait adapts [default: a tenth of the duration]
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    pub(crate) adaptation: Option<Duration>,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }
@@ -177,6 +201,10 @@ pub(crate) struct MemberArgs {
     /// URL that the exclusive provider polls
     #[arg(long, value_name = "URL")]
     pub(crate) poll: Option<String>,
+    /// Poll that URL with the Telegram provider
+    #[cfg(feature = "telegram")]
+    #[arg(long, requires = "poll")]
+    pub(crate) telegram: bool,
     /// How long each handler sleeps
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(crate) handlers_sleep: Option<Duration>,

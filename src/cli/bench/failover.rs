@@ -28,18 +28,21 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::args::FailoverArgs;
 use super::group::{Group, Setup, View};
-use super::load::{Load, LoadOptions};
-use super::mode::{Blow, Mode};
+use super::load::{Load, LoadOptions, Spread};
+use super::mode::{Blow, Kill, Mode, Takeover};
 use super::net::Network;
-use super::phases;
 use super::report::Report;
 use super::sink::Sink;
+use super::{lost, phases};
 use crate::cli::failure::Failure;
 
+/// The default number of failovers: in total for one mode, and per row of the default report.
+const RUNS: usize = 60;
+const RUNS_PER_ROW: usize = 100;
 /// A reply that comes later than this is lost: the lease has long ended.
-const LOST_AFTER: Duration = Duration::from_secs(150);
+pub(super) const LOST_AFTER: Duration = Duration::from_secs(150);
 /// How long what does not depend on a death may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// A node that was cut off does not answer: so long it is waited for.
 const ATTEMPT: Duration = Duration::from_secs(2);
 /// Chats, in turn.
@@ -54,14 +57,55 @@ const CALM: Duration = Duration::from_millis(600);
 const LOGGED_WITHIN: Duration = Duration::from_secs(2);
 const LOOK: Duration = Duration::from_millis(10);
 /// Attempts to have a reply on the wire of the node that is to be struck.
-const ATTEMPTS: usize = 10;
+pub(super) const ATTEMPTS: usize = 10;
 
 /// Samples by figure, in milliseconds.
-type Samples = BTreeMap<String, Vec<f64>>;
+pub(super) type Samples = BTreeMap<String, Vec<f64>>;
 
 /// Measures. Progress goes to stderr.
 pub(crate) async fn run(program: &Path, args: &FailoverArgs) -> Result<Report, Failure> {
-    let FailoverArgs { runs, kill, mode, nodes, load: spread, rate, .. } = *args;
+    let is_plain =
+        args.kill.is_none() && args.nodes == 3 && args.load == Spread::None && args.lease.is_none();
+    let per_row = args.runs.unwrap_or(RUNS_PER_ROW);
+    let mut command =
+        format!("botmesh bench failover --runs {per_row} --takeover {}", typed(args.takeover));
+    command.extend(args.net.map(|net| format!(" --net {}", net.name())));
+    let mut report = match args.mode {
+        None if is_plain => {
+            // Crashes take milliseconds, so they are measured while nothing else runs.
+            let crashes =
+                one_mode(program, args, Mode::Supervised, per_row.saturating_mul(2)).await?;
+            crashes.titled(command, per_row)
+        }
+        Some(Mode::LostServer) => {
+            let (kill, nodes) = (typed(args.kill.unwrap_or(Kill::Both)), args.nodes);
+            Report::new(
+                format!("{command} --mode lost-server --kill {kill} --nodes {nodes}"),
+                per_row,
+            )
+        }
+        _ if args.takeover != Takeover::Both => {
+            let why = "--takeover applies only to a lost server; add --mode lost-server";
+            return Err(Failure::Usage(why.to_owned()));
+        }
+        mode => {
+            let mode = mode.unwrap_or(Mode::Supervised);
+            return one_mode(program, args, mode, args.runs.unwrap_or(RUNS)).await;
+        }
+    };
+    lost::measure(program, args, per_row, &mut report).await?;
+    Ok(report)
+}
+
+/// Measures `runs` failovers of one cluster.
+async fn one_mode(
+    program: &Path,
+    args: &FailoverArgs,
+    mode: Mode,
+    runs: usize,
+) -> Result<Report, Failure> {
+    let FailoverArgs { nodes, load: spread, rate, .. } = *args;
+    let kill = args.kill.unwrap_or(Kill::Both);
     let blows = kill.blows(mode, nodes)?;
     let net = mode.net(args.net)?;
     let network = Network::open(net, nodes)?;
@@ -72,13 +116,10 @@ pub(crate) async fn run(program: &Path, args: &FailoverArgs) -> Result<Report, F
     let group = Group::start(&setup, &sink, network).await?;
     let doors = group.doors().clone().impatient(ATTEMPT);
     let load = Load::start(&doors, &sink, LoadOptions { spread, rate, chats: LOAD_CHATS });
-    let view = group.well().await?;
-    let mut bench = Bench { group, sink, view, mode, samples: Samples::new(), said: 0 };
+    let mut bench = Bench::new(group, sink, mode).await?;
     for run in 0..runs {
         bench.once(blows[run % blows.len()], run).await?;
-        if std::io::stderr().is_terminal() {
-            eprint!("\r{} of {runs}{}", run + 1, if run + 1 == runs { "\n" } else { "" });
-        }
+        progress(run + 1, runs);
     }
     let answers = load.stop().await?;
     bench.sink.drained(PATIENCE).await;
@@ -101,24 +142,36 @@ pub(crate) async fn run(program: &Path, args: &FailoverArgs) -> Result<Report, F
     Ok(report)
 }
 
+/// Shows the number of finished runs on a terminal.
+pub(super) fn progress(done: usize, runs: usize) {
+    if std::io::stderr().is_terminal() {
+        eprint!("\r{done} of {runs}{}", if done == runs { "\n" } else { "" });
+    }
+}
+
 /// As it is typed.
-fn typed(value: impl clap::ValueEnum) -> String {
+pub(super) fn typed(value: impl clap::ValueEnum) -> String {
     value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }
 
 /// A measurement at work.
-struct Bench {
-    group: Group,
-    sink: Sink,
+pub(super) struct Bench {
+    pub(super) group: Group,
+    pub(super) sink: Sink,
     /// The group as it was before the blow.
-    view: View,
+    pub(super) view: View,
     mode: Mode,
-    samples: Samples,
+    pub(super) samples: Samples,
     /// Messages said so far; each has a number of its own.
     said: usize,
 }
 
 impl Bench {
+    pub(super) async fn new(group: Group, sink: Sink, mode: Mode) -> Result<Self, Failure> {
+        let view = group.well().await?;
+        Ok(Self { group, sink, view, mode, samples: Samples::new(), said: 0 })
+    }
+
     async fn once(&mut self, blow: Blow, run: usize) -> Result<(), Failure> {
         let victims = self.pick(blow, run)?;
         if blow == Blow::Leads && self.view.leader != victims[0] {
@@ -165,19 +218,19 @@ impl Bench {
         blow.name(self.group.len())
     }
 
-    fn add(&mut self, name: String, sample: Duration) {
+    pub(super) fn add(&mut self, name: String, sample: Duration) {
         self.samples.entry(name).or_default().push(sample.as_secs_f64() * 1_000.0);
     }
 
     /// The id of the next message.
-    fn message(&mut self) -> String {
+    pub(super) fn message(&mut self) -> String {
         self.said += 1;
         format!("m-{}", self.said)
     }
 
     /// A message whose reply is on the wire of this node, unanswered. What another node answers (it has
     /// the chat's outbox still, or this one's lease just ended) is let through.
-    async fn hold(&mut self, node: usize, chat: &str) -> Result<String, Failure> {
+    pub(super) async fn hold(&mut self, node: usize, chat: &str) -> Result<String, Failure> {
         for _ in 0..ATTEMPTS {
             let message = self.message();
             self.sink.hold(&message);

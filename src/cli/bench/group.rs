@@ -7,12 +7,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, test_kill_process};
 use serde_json::json;
 
 use super::load::Doors;
 use super::mode::Strike;
-use super::net::Network;
+use super::net::{Network, Partition};
+use super::relay::Relay;
 use super::sink::Sink;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
@@ -39,12 +42,22 @@ pub(crate) struct Setup<'a> {
     pub(crate) polls: bool,
     /// Further arguments of every node.
     pub(crate) flags: Vec<String>,
+    /// What the nodes reach each other through, if not directly.
+    pub(crate) relay: Option<&'a Relay>,
 }
 
 impl<'a> Setup<'a> {
     /// Describes three unsupervised nodes with default settings.
     pub(crate) fn new(program: &'a Path) -> Self {
-        Self { program, nodes: 3, lease: None, watched_by: &[], polls: false, flags: Vec::new() }
+        Self {
+            program,
+            nodes: 3,
+            lease: None,
+            watched_by: &[],
+            polls: false,
+            flags: Vec::new(),
+            relay: None,
+        }
     }
 }
 
@@ -109,6 +122,19 @@ pub(crate) struct View {
     pub(crate) sessions: BTreeSet<u64>,
 }
 
+/// The takeover metrics of one node.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Takeovers {
+    /// The takeovers that it committed as the leader.
+    pub(crate) committed: f64,
+    /// How often its replica was wrongly suspected.
+    pub(crate) wrong: f64,
+    /// How often its replica paused.
+    pub(crate) pauses: f64,
+    /// The wait of its replica, if takeover is in effect.
+    pub(crate) wait: Option<Duration>,
+}
+
 impl Group {
     pub(crate) async fn start(
         setup: &Setup<'_>,
@@ -126,6 +152,12 @@ impl Group {
             .map_err(|error| other("cannot write the cluster secret", error))?;
         let clusters: Vec<_> = (0..setup.nodes).map(|node| network.listener(node, 101)).collect();
         let publics: Vec<_> = (0..setup.nodes).map(|node| network.listener(node, 1)).collect();
+        let mut peers = clusters.clone();
+        if let Some(relay) = setup.relay {
+            for peer in &mut peers {
+                *peer = relay.to(peer).await?;
+            }
+        }
         let doors = Doors::new(&publics)?;
         let program = setup.program.to_owned();
         let (watched_by, polls) = (setup.watched_by, setup.polls);
@@ -133,7 +165,8 @@ impl Group {
         let mut group =
             Self { root, program, watched_by, polls, members, doors, secret, tls, network };
         for node in 0..setup.nodes {
-            let arguments = group.arguments(setup, sink, node, &clusters, &publics[node]);
+            let arguments =
+                group.arguments(setup, sink, node, &peers, (&clusters[node], &publics[node]));
             let (dir, cluster) = (group.root.join(name(node)), clusters[node].clone());
             let client = Client::with(cluster.clone(), group.secret.clone(), group.tls.clone());
             let (supervisor, former) = (None, Vec::new());
@@ -151,16 +184,17 @@ impl Group {
         setup: &Setup<'_>,
         sink: &Sink,
         node: usize,
-        clusters: &[HostPort],
-        public: &HostPort,
+        peers: &[HostPort],
+        (cluster, public): (&HostPort, &HostPort),
     ) -> Vec<String> {
-        let peers: Vec<String> = clusters.iter().map(HostPort::to_string).collect();
+        let peers: Vec<String> = peers.iter().map(HostPort::to_string).collect();
         let log = "warn,openraft=error,botmesh::raft=info,botmesh::bot::run=debug";
         let mut pairs = vec![
             ("--name", name(node)),
             ("--dir", self.root.join(name(node)).display().to_string()),
             ("--public", public.to_string()),
-            ("--cluster", clusters[node].to_string()),
+            ("--cluster", cluster.to_string()),
+            ("--advertise", peers[node].clone()),
             ("--secret-file", self.root.join("secret").display().to_string()),
             ("--bootstrap-expect", setup.nodes.to_string()),
             ("--peers", peers.join(",")),
@@ -248,6 +282,41 @@ impl Group {
     /// What one node says, if it does.
     pub(crate) async fn status(&self, node: usize) -> Option<Status> {
         Some(self.members[node].client.status().await.ok()?.0)
+    }
+
+    /// Reads a node's takeover metrics. Returns `None` if the node does not respond with all of them.
+    pub(crate) async fn takeovers(&self, node: usize) -> Option<Takeovers> {
+        let text = self.members[node].client.metrics().await?;
+        let value = |name: &str| {
+            text.lines()
+                .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<f64>().ok())
+        };
+        let wait = Duration::try_from_secs_f64(value("botmesh_takeover_wait_seconds")?).ok();
+        Some(Takeovers {
+            committed: value("botmesh_takeovers_total")?,
+            wrong: value("botmesh_wrong_suspicions_total")?,
+            pauses: value("botmesh_takeover_pauses_total")?,
+            wait: wait.filter(|wait| !wait.is_zero()),
+        })
+    }
+
+    /// Waits until takeover is in effect for every replica.
+    pub(crate) async fn takeover_in_effect(&self) -> Result<(), Failure> {
+        let until = Instant::now() + PATIENCE;
+        for node in 0..self.len() {
+            while self.takeovers(node).await.is_none_or(|metrics| metrics.wait.is_none()) {
+                if Instant::now() >= until {
+                    return Err(Failure::Other(format!(
+                        "takeover did not start on {}; remove `takeover` and `lease` from the \
+                         environment and the configuration file\n{}",
+                        name(node),
+                        self.last_words()
+                    )));
+                }
+                tokio::time::sleep(LOOK * 5).await;
+            }
+        }
+        Ok(())
     }
 
     /// Waits until all nodes serve and see the same group: one leader, all of them voters, one session
@@ -338,6 +407,39 @@ impl Group {
                 Ok(())
             }
         }
+    }
+
+    /// Makes a node's host go silent: drops its packets, or on loopback stops the supervisor and the node.
+    pub(crate) fn silence(&self, node: usize) -> Result<(), Failure> {
+        if matches!(self.network, Network::Namespaces(_)) {
+            return self.strike(&[node], Strike::Partition(Partition::Whole));
+        }
+        if let Some(supervisor) = &self.members[node].supervisor {
+            kill_process(Pid::from_child(supervisor), Signal::STOP)
+                .map_err(|error| other("cannot stop a supervisor", error))?;
+        }
+        self.strike(&[node], Strike::Signal(Signal::STOP))
+    }
+
+    /// Kills the processes of a silent host, reconnects it, starts its node, and waits until the cluster is whole.
+    pub(crate) async fn reboot(&mut self, node: usize) -> Result<View, Failure> {
+        let fault = |error: Errno| other("cannot wait for a node to exit", error);
+        // The node is the supervisor's child, so this process cannot reap it.
+        let process = pidfd_open(self.members[node].pid()?, PidfdFlags::empty()).map_err(fault)?;
+        if let Some(supervisor) = &self.members[node].supervisor {
+            // The kernel kills the node with its parent.
+            kill_process(Pid::from_child(supervisor), Signal::KILL).map_err(fault)?;
+        }
+        let (until, at_once) = (Instant::now() + PATIENCE, Timespec::default());
+        while poll(&mut [PollFd::new(&process, PollFlags::IN)], Some(&at_once)) != Ok(1) {
+            if Instant::now() >= until {
+                return Err(fault(Errno::TIMEDOUT));
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+        self.network.heal()?;
+        self.revive_one(node).await?;
+        self.well().await
     }
 
     /// Starts a node whose process was killed, without waiting for what its supervisor has to tell.

@@ -37,8 +37,7 @@ pub(crate) async fn run(program: &Path, args: &LeasesArgs) -> Result<Report, Fai
     let LeasesArgs { minutes, busy, lease, turns, .. } = *args;
     let network = Network::open(Net::Loopback, 3)?;
     let sink = Sink::open(&network).await?;
-    let (polls, watched_by) = (false, &[] as &[&str]);
-    let setup = Setup { lease: Some(lease), watched_by, polls, ..Setup::new(program) };
+    let setup = Setup { lease: Some(lease), ..Setup::new(program) };
     let group = Group::start(&setup, &sink, network).await?;
     let bots = group.well().await?.sessions;
     let api = Api::new(&group);
@@ -257,10 +256,10 @@ impl Holder {
 }
 
 /// Threads that spin, one a processor, until this is dropped.
-struct Spinning(Arc<AtomicBool>);
+pub(super) struct Spinning(Arc<AtomicBool>);
 
 impl Spinning {
-    fn start() -> Self {
+    pub(super) fn start() -> Self {
         let over = Arc::<AtomicBool>::default();
         for _ in 0..std::thread::available_parallelism().map_or(2, usize::from) {
             let over = over.clone();

@@ -74,7 +74,18 @@ impl Doors {
         id: &str,
         chat: &str,
     ) -> Result<Duration, Failure> {
-        let body = serde_json::json!({ "id": id, "chat": chat, "text": "hello" });
+        self.say(nodes, id, chat, "hello").await
+    }
+
+    /// Posts a message with this text, like [`Doors::post`].
+    pub(crate) async fn say(
+        &self,
+        nodes: &[usize],
+        id: &str,
+        chat: &str,
+        text: &str,
+    ) -> Result<Duration, Failure> {
+        let body = serde_json::json!({ "id": id, "chat": chat, "text": text });
         let began = Instant::now();
         let mut why = "no request was sent".to_owned();
         while began.elapsed() < PATIENCE {

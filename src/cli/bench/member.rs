@@ -27,6 +27,11 @@ use crate::types::{ChatKey, Message};
 
 /// The transport's id.
 pub(crate) const TRANSPORT: &str = "poll";
+/// The text of a message whose handler calls the sink, which may keep it waiting.
+pub(crate) const WORK: &str = "work";
+/// The text of a message whose handler blocks its thread for [`BLOCK_FOR`].
+pub(crate) const BLOCK: &str = "block";
+const BLOCK_FOR: Duration = Duration::from_secs(2);
 /// What a poll may take; the far end answers within a second.
 const ANSWER: Duration = Duration::from_secs(10);
 /// Between two polls after one that failed.
@@ -37,15 +42,32 @@ pub(crate) fn run(settings: &Settings, layers: &Layers, args: &MemberArgs) -> Re
         (Some(poll), Some(reply)) => Some(Poller::new(poll, reply)?),
         _ => None,
     };
+    #[cfg(feature = "telegram")]
+    let telegram =
+        args.poll.as_ref().filter(|_| args.telegram).map(|url| {
+            crate::provider::telegram::Telegram::new(TRANSPORT, "1:bench").base_url(url)
+        });
     let sleep = args.handlers_sleep;
+    let sink = match &settings.reply_url {
+        Some(url) => Some((client()?, url.clone())),
+        None => None,
+    };
     run_node(
         settings,
         layers,
         move |bot| {
+            let bot = match sink {
+                Some((http, url)) => slow_handlers(bot, http, url),
+                None => bot,
+            };
             let bot = match sleep {
                 None => demo::flows(bot),
                 Some(sleep) => sleeping(bot, sleep),
             };
+            #[cfg(feature = "telegram")]
+            if let Some(telegram) = telegram {
+                return bot.provider(telegram);
+            }
             match poller {
                 Some(poller) => bot.provider(poller),
                 None => bot,
@@ -53,6 +75,25 @@ pub(crate) fn run(settings: &Settings, layers: &Layers, args: &MemberArgs) -> Re
         },
         Program::new(Entry::Binary),
     )
+}
+
+/// Adds the handlers of [`WORK`] and [`BLOCK`].
+fn slow_handlers(bot: BotBuilder, http: reqwest::Client, sink: String) -> BotBuilder {
+    bot.on(WORK, async move |ctx: &mut Ctx| {
+        let url = format!("{sink}/work/{}", ctx.message().id);
+        http.get(url).send().await?.error_for_status()?;
+        Ok(ctx.reply("done").await?)
+    })
+    .on(BLOCK, async |ctx: &mut Ctx| {
+        std::thread::sleep(BLOCK_FOR);
+        Ok(ctx.reply("done").await?)
+    })
+}
+
+fn client() -> Result<reqwest::Client, Failure> {
+    let no_redirect = reqwest::redirect::Policy::none();
+    let http = reqwest::Client::builder().no_proxy().redirect(no_redirect).build();
+    http.map_err(|error| Failure::Other(format!("cannot create an HTTP client: {error}")))
 }
 
 fn sleeping(bot: BotBuilder, sleep: Duration) -> BotBuilder {
@@ -73,11 +114,7 @@ impl Poller {
     fn new(url: &str, replies: &str) -> Result<Self, Failure> {
         let replies = WebhookProvider::new(TRANSPORT).reply_url(replies);
         let replies = replies.map_err(|error| Failure::Usage(error.to_string()))?;
-        let no_redirect = reqwest::redirect::Policy::none();
-        let http = reqwest::Client::builder().no_proxy().redirect(no_redirect).build();
-        let http =
-            http.map_err(|error| Failure::Other(format!("cannot create an HTTP client: {error}")))?;
-        Ok(Self { url: url.to_owned(), http, replies })
+        Ok(Self { url: url.to_owned(), http: client()?, replies })
     }
 
     async fn ask(&self, poll: &Poll) -> reqwest::Result<Updates> {

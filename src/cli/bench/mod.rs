@@ -6,6 +6,7 @@
 //! | verb | measures |
 //! |---|---|
 //! | `failover` | from a death, a freeze, a cut or a stop to the next act |
+//! | `suspicions` | how often a healthy replica is taken over on a bad host or link |
 //! | `leases` | whether a lease ends that is renewed |
 //! | `webhook` | how soon a message is taken while handlers sleep |
 //! | `turns` | throughput, latency, and where the time of a commit goes |
@@ -20,13 +21,16 @@ pub(crate) mod group;
 pub(crate) mod leases;
 pub(crate) mod ledger;
 pub(crate) mod load;
+pub(crate) mod lost;
 pub(crate) mod member;
 pub(crate) mod mode;
 pub(crate) mod net;
 pub(crate) mod phases;
 pub(crate) mod plot;
+pub(crate) mod relay;
 pub(crate) mod report;
 pub(crate) mod sink;
+pub(crate) mod suspicions;
 pub(crate) mod webhook;
 
 use std::path::PathBuf;
@@ -47,8 +51,9 @@ pub(crate) fn bench(
 ) -> Result<(), Failure> {
     match what {
         Measurement::Member(args) => member::run(settings, layers, args),
-        Measurement::Failover(args) => {
-            call(measure(failover::run(&program()?, args), &args.output))
+        Measurement::Failover(args) => in_parallel(failover::run(&program()?, args), &args.output),
+        Measurement::Suspicions(args) => {
+            in_parallel(suspicions::run(&program()?, args), &args.output)
         }
         Measurement::Leases(args) => call(measure(leases::run(&program()?, args), &args.output)),
         Measurement::Webhook(args) => call(measure(webhook::run(&program()?, args), &args.output)),
@@ -70,6 +75,14 @@ fn as_a_node(
     output: &OutputArgs,
 ) -> Result<(), Failure> {
     let measuring = async { measuring.await.map_err(|fault| Failure::Other(fault.to_string())) };
+    in_parallel(measuring, output)
+}
+
+/// Measures on a multi-threaded runtime, so that the sink records times while the measurement waits for a command.
+fn in_parallel(
+    measuring: impl Future<Output = Result<Report, Failure>>,
+    output: &OutputArgs,
+) -> Result<(), Failure> {
     say(super::run::runtime()?.block_on(measure(measuring, output))?.trim_end());
     Ok(())
 }
@@ -86,8 +99,10 @@ async fn measure(
 ) -> Result<String, Failure> {
     // Whoever interrupts it finds no process, no file and no namespace left.
     let report = tokio::select! {
-        report = measuring => report?,
+        // The signal handlers are installed before anything is created.
+        biased;
         stopped = interrupted() => return Err(stopped),
+        report = measuring => report?,
     };
     for (path, text) in [(&output.json, report.json()), (&output.plot, report.svg())] {
         let Some(path) = path else { continue };

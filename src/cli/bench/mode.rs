@@ -102,6 +102,20 @@ pub(crate) enum Mode {
     /// the lease to expire. Needs network namespaces.
     #[value(alias = "vanished")]
     VanishedHost,
+    /// The replica's host goes silent, supervisor included, with default settings. Uses network
+    /// namespaces if possible, and SIGSTOP otherwise.
+    LostServer,
+}
+
+/// The `takeover` settings that are measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Takeover {
+    /// The default setting.
+    Default,
+    /// Failover waits for the lease to expire.
+    Off,
+    /// Both, on separate clusters.
+    Both,
 }
 
 impl Mode {
@@ -114,6 +128,7 @@ impl Mode {
             Self::Graceful => "graceful",
             Self::OneWayCut => "one-way-cut",
             Self::VanishedHost => "vanished-host",
+            Self::LostServer => "lost-server",
         }
     }
 
@@ -122,6 +137,7 @@ impl Mode {
         Duration::from_secs(match self {
             Self::Supervised | Self::Freeze | Self::Graceful => 60,
             Self::Unsupervised | Self::OneWayCut | Self::VanishedHost => 1,
+            Self::LostServer => 15,
         })
     }
 
@@ -142,7 +158,9 @@ impl Mode {
         match self {
             Self::Unsupervised | Self::OneWayCut | Self::VanishedHost => &[],
             Self::Freeze => &["supervise", "--no-restart", "--hang-timeout", "1s", "--"],
-            Self::Supervised | Self::Graceful => &["supervise", "--no-restart", "--"],
+            Self::Supervised | Self::Graceful | Self::LostServer => {
+                &["supervise", "--no-restart", "--"]
+            }
         }
     }
 
@@ -152,7 +170,7 @@ impl Mode {
             Self::Freeze => Strike::Signal(Signal::STOP),
             Self::Graceful => Strike::Signal(Signal::TERM),
             Self::OneWayCut => Strike::Partition(Partition::ToTheOthers),
-            Self::VanishedHost => Strike::Partition(Partition::Whole),
+            Self::VanishedHost | Self::LostServer => Strike::Partition(Partition::Whole),
         }
     }
 }

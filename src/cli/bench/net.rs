@@ -19,6 +19,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use rand::RngExt;
+use rand::seq::IteratorRandom;
 
 use crate::cli::failure::Failure;
 use crate::config::HostPort;
@@ -157,8 +158,16 @@ impl Namespaces {
     fn open(nodes: usize) -> Result<Self, Failure> {
         let mut random = rand::rng();
         let name = format!("bm{:05x}", random.random_range(0..0x10_0000));
+        // Other clusters, of this benchmark or another, have routes to their subnets.
+        let routes = Command::new("ip").args(["route", "show"]).output();
+        let routes = routes.map(|routes| routes.stdout).unwrap_or_default();
+        let routes = String::from_utf8_lossy(&routes);
+        let free = (1..255).filter(|subnet| !routes.contains(&format!("10.213.{subnet}.")));
+        let subnet = free.choose(&mut random).ok_or_else(|| {
+            Failure::Forbidden("all subnets of 10.213.0.0/16 are in use on this machine".to_owned())
+        })?;
         // Dropped, it removes what was made of it before something failed.
-        let spaces = Self { name, nodes, subnet: random.random_range(1..255) };
+        let spaces = Self { name, nodes, subnet };
         spaces.make().map_err(|why| {
             Failure::Forbidden(format!(
                 "cannot create network namespaces on this machine (needs root and iproute2): {why}"

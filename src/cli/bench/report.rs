@@ -42,6 +42,11 @@ impl Report {
         Self { command: command.into(), runs, figures, checks, notes: Vec::new(), failed: None }
     }
 
+    /// Replaces the command and the number of runs.
+    pub(crate) fn titled(self, command: String, runs: usize) -> Self {
+        Self { command, runs, ..self }
+    }
+
     /// Adds a remark that a reader needs in order to interpret the results.
     pub(crate) fn note(&mut self, text: impl Into<String>) {
         self.notes.push(text.into());

@@ -3,15 +3,18 @@
 //! Every node has addresses of its own here, `/reply/{node}` and `/poll/{node}`, so that it is known who
 //! acts. The reply to one message may be *held*: it is noted, and answered when it is let go.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -63,6 +66,10 @@ struct Shared {
     /// The message whose reply is held.
     held: watch::Sender<Option<String>>,
     updates: watch::Sender<Vec<Update>>,
+    /// The node whose handler first called, by message.
+    workers: Mutex<HashMap<String, usize>>,
+    /// The node whose handlers are kept waiting.
+    held_worker: watch::Sender<Option<usize>>,
 }
 
 /// The far end; it ends with the last clone's drop of what serves it.
@@ -95,10 +102,14 @@ impl Sink {
             changed: watch::Sender::new(()),
             held: watch::Sender::new(None),
             updates: watch::Sender::new(Vec::new()),
+            workers: Mutex::default(),
+            held_worker: watch::Sender::new(None),
         });
         let app = Router::new()
             .route("/reply/{node}", post(take))
+            .route("/reply/{node}/work/{message}", get(work))
             .route("/poll/{node}", get(poll))
+            .route("/poll/{node}/{token}/{method}", post(telegram))
             .with_state(shared.clone());
         let limits = crate::http::listen::Limits::default();
         let stop = tokio_util::sync::CancellationToken::new();
@@ -127,6 +138,16 @@ impl Sink {
     /// What was held is answered, also what waits.
     pub(crate) fn let_go(&self) {
         self.shared.held.send_replace(None);
+    }
+
+    /// Keeps the handlers that call from this node waiting, and releases all others.
+    pub(crate) fn hold_work(&self, node: Option<usize>) {
+        self.shared.held_worker.send_replace(node);
+    }
+
+    /// Waits for the call from this message's handler, and returns its node.
+    pub(crate) async fn worker(&self, message: &str, within: Duration) -> Option<usize> {
+        self.seen(within, || self.shared.workers.lock().get(message).copied()).await
     }
 
     /// What came, judged.
@@ -208,19 +229,79 @@ async fn take(
     StatusCode::OK
 }
 
+async fn work(State(shared): State<Arc<Shared>>, Path((node, message)): Path<(usize, String)>) {
+    shared.workers.lock().entry(message).or_insert(node);
+    shared.changed.send_replace(());
+    // The benchmark may have ended.
+    let _ = shared.held_worker.subscribe().wait_for(|held| *held != Some(node)).await;
+}
+
+/// Serves the methods of Telegram's Bot API that a polling echo bot calls. Each update is a private chat of its own,
+/// and its text is its id.
+async fn telegram(
+    State(shared): State<Arc<Shared>>,
+    Path((node, _token, method)): Path<(usize, String, String)>,
+    body: Bytes,
+) -> Json<Value> {
+    let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let result = match method.as_str() {
+        "getMe" => {
+            json!({ "id": 1, "is_bot": true, "first_name": "Bench", "username": "bench_bot" })
+        }
+        "getUpdates" => {
+            // Update ids start at 1.
+            let offset = (body["offset"].as_u64().unwrap_or(0) as usize).saturating_sub(1);
+            let wait = Duration::from_secs(body["timeout"].as_u64().unwrap_or(0));
+            let updates = shared.poll(node, offset, wait).await.into_iter().zip(offset + 1..);
+            let update = |(update, id): (Update, usize)| {
+                let from = json!({ "id": id, "is_bot": false, "first_name": "User" });
+                let (chat, date) =
+                    (json!({ "id": id, "type": "private" }), jiff::Timestamp::now().as_second());
+                let message = json!({ "message_id": 1, "date": date, "chat": chat, "from": from, "text": update.id });
+                json!({ "update_id": id, "message": message })
+            };
+            updates.map(update).collect()
+        }
+        "sendMessage" => {
+            let (at, text) = (Instant::now(), body["text"].as_str().unwrap_or_default());
+            let id = text.rsplit(' ').next().unwrap_or_default().to_owned();
+            let (in_reply_to, chat) = (id.clone(), body["chat_id"].to_string());
+            shared.ledger.lock().take(Came {
+                id,
+                in_reply_to,
+                chat,
+                fence: 0,
+                turn_seq: 0,
+                node,
+                at,
+            });
+            shared.changed.send_replace(());
+            json!({ "message_id": 2 })
+        }
+        _ => json!(true),
+    };
+    Json(json!({ "ok": true, "result": result }))
+}
+
 async fn poll(
     State(shared): State<Arc<Shared>>,
     Path(node): Path<usize>,
     Query(asked): Query<Poll>,
 ) -> Json<Updates> {
-    let mut updates = shared.updates.subscribe();
-    shared.polls.lock().push((node, Instant::now()));
-    shared.changed.send_replace(());
-    if asked.wait {
-        // After that time there is nothing, which is an answer as well.
-        let more = updates.wait_for(|all| all.len() > asked.offset);
-        let _ = tokio::time::timeout(POLL, more).await;
+    let wait = if asked.wait { POLL } else { Duration::ZERO };
+    Json(Updates { updates: shared.poll(node, asked.offset, wait).await })
+}
+
+impl Shared {
+    /// Records a poll, and returns the updates from `offset` on as soon as there are any, or after `wait`.
+    async fn poll(&self, node: usize, offset: usize, wait: Duration) -> Vec<Update> {
+        let mut updates = self.updates.subscribe();
+        self.polls.lock().push((node, Instant::now()));
+        self.changed.send_replace(());
+        if !wait.is_zero() {
+            // After that time there is nothing, which is an answer as well.
+            let _ = tokio::time::timeout(wait, updates.wait_for(|all| all.len() > offset)).await;
+        }
+        updates.borrow().iter().skip(offset).cloned().collect()
     }
-    let updates = updates.borrow().iter().skip(asked.offset).cloned().collect();
-    Json(Updates { updates })
 }

@@ -1,0 +1,8 @@
+//! A lost server costs less than a second.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue fails")]
+
+#[path = "takeover/bench.rs"]
+mod bench;
+#[path = "takeover/outage.rs"]
+mod outage;
