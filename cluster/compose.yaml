@@ -19,6 +19,8 @@ x-settings: &settings
   BOTMESH_BOOTSTRAP_EXPECT: "3"
   BOTMESH_PEERS: n1:9101,n2:9101,n3:9101
   BOTMESH_LEASE: ${BOTMESH_LEASE:-15s}
+  # Setting the lease alone would turn takeover off.
+  BOTMESH_TAKEOVER: ${BOTMESH_TAKEOVER:-on}
   # Nothing on the public listener is open to anyone.
   BOTMESH_WEBCHAT: ${BOTMESH_WEBCHAT:-signed}
   BOTMESH_WEBHOOK_REPLIES: ${BOTMESH_WEBHOOK_REPLIES:-signed}

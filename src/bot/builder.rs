@@ -386,6 +386,15 @@ impl BotBuilder {
                  a replica that has lost its lease"
             );
         }
+        if let Some(wait) = self.coordination.as_ref().and_then(|given| given.takeover.flatten()) {
+            match carriers.coordinator.takeover().filter(|_| carriers.durable) {
+                Some(takeover) => takeover.enable(wait),
+                None => tracing::warn!(
+                    "takeover has no effect, because it requires durability and a coordinator that \
+                     supports it; this replica's chats fail over when its lease expires"
+                ),
+            }
+        }
         let routes = Routes::new(self.routes);
         let people = Switches {
             access: self.access.is_some(),

@@ -24,6 +24,8 @@ pub struct Coordination {
     pub(crate) handover: Handover,
     pub(crate) sticky: Option<Sticky>,
     pub(crate) stop_within: Duration,
+    /// `None` if the program has not chosen, and `Some(None)` if it has turned takeover off.
+    pub(crate) takeover: Option<Option<Duration>>,
 }
 
 impl fmt::Debug for Coordination {
@@ -38,6 +40,7 @@ impl fmt::Debug for Coordination {
             .field("handover", &self.handover)
             .field("sticky", &self.sticky)
             .field("shutdown_timeout", &self.stop_within)
+            .field("takeover", &self.takeover.flatten())
             .finish()
     }
 }
@@ -55,7 +58,33 @@ impl Coordination {
             handover: Handover::default(),
             sticky: Some(Sticky::default()),
             stop_within: STOP_WITHIN,
+            takeover: None,
         }
+    }
+
+    /// Sets how long this replica may be unresponsive before another one takes over its chats.
+    /// With `None`, the chats fail over only when the replica's lease expires.
+    ///
+    /// Takeover is on by default under [`run`](fn@crate::run) and [`App`](crate::App), and off for
+    /// a `Coordination` that you create. It requires durability.
+    ///
+    /// The wait is a minimum, which grows if the replica's host or link is slow. It is at least
+    /// 100 ms, and at most the lease. While a replica cannot reach the cluster, its handlers, steps,
+    /// jobs and sends pause.
+    ///
+    /// ```
+    /// use botmesh::bot::Coordination;
+    /// use botmesh::coordinator::{MemoryCoordinator, Takeover};
+    /// use botmesh::group::MemoryHub;
+    ///
+    /// let coordinator = MemoryCoordinator::new(&MemoryHub::new(), "a");
+    /// let coordination = Coordination::new(coordinator).takeover(Takeover::DEFAULT_WAIT);
+    /// ```
+    #[doc(alias("failover", "failure_detector"))]
+    #[must_use]
+    pub fn takeover(mut self, wait: impl Into<Option<Duration>>) -> Self {
+        self.takeover = Some(wait.into());
+        self
     }
 
     /// Configures sticky turns, which let a replica retain a chat's turn between messages while no

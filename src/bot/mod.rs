@@ -125,6 +125,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::coordinator::TakeoverStats;
 use crate::provider::{Link, Webhook};
 use crate::store::Store;
 use runtime::lifecycle::Lifecycle;
@@ -270,6 +271,12 @@ impl Bot {
     #[doc(alias = "metrics")]
     pub fn figures(&self) -> Vec<Metric> {
         self.life.runtime.events.counts.figures()
+    }
+
+    /// Returns this replica's current [takeover](Coordination::takeover) wait and counters, or
+    /// `None` if its coordinator does not support takeover.
+    pub fn takeover_stats(&self) -> Option<TakeoverStats> {
+        Some(self.life.runtime.coordinator.takeover()?.stats())
     }
 
     /// Returns, for each provider, how many replies this replica has yet to send and how long they have waited.

@@ -60,9 +60,9 @@ impl App {
 
     /// Changes the [`Coordination`] options, such as handover, its fallback, and timeouts.
     ///
-    /// The values that you set for `step_timeout`, `shutdown_timeout`, `turn_wait` and `sticky` are
-    /// defaults: the configuration file, the environment and flags override them. The `chat`
-    /// subcommand runs without a cluster and does not use these options.
+    /// The values that you set for `step_timeout`, `shutdown_timeout`, `turn_wait`, `takeover` and
+    /// `sticky` are defaults: the configuration file, the environment and flags override them. The
+    /// `chat` subcommand runs without a cluster and does not use these options.
     #[doc(alias("handover", "fallback", "timeout", "failover"))]
     pub fn coordination(mut self, configure: impl FnOnce(Coordination) -> Coordination) -> Self {
         let before = self.0.coordination.take().unwrap_or_else(default_options);

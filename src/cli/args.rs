@@ -119,7 +119,7 @@ pub(crate) struct UpArgs {
 /// What `up` and `supervise` do about deaths.
 #[derive(Debug, Args)]
 pub(crate) struct WatchArgs {
-    /// Do not report exits to the cluster, so failover waits for the lease to expire
+    /// Do not report exits to the cluster, so a crash is handled like a lost server
     #[arg(long)]
     no_supervise: bool,
     #[arg(long, value_name = "TIME")]

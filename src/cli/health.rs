@@ -111,6 +111,8 @@ impl Probe for Health {
         text.counter("botmesh_scrubs_total", "Integrity checks of the state on disk", scrubs);
         let help = "Integrity checks that found corrupted state, which was then rewritten";
         text.counter("botmesh_scrub_faults_total", help, faults);
+        let help = "Takeovers that this node committed as the Raft leader";
+        text.counter("botmesh_takeovers_total", help, self.node.takeovers());
         self.doors.measure(text);
         if let Some(bot) = self.bot.get() {
             metrics::write_bot(text, bot);

@@ -52,6 +52,8 @@ pub(crate) struct RunArgs {
 #[derive(Debug, Args)]
 pub(crate) struct TuningArgs {
     #[arg(long, value_name = "TIME")]
+    takeover: Option<String>,
+    #[arg(long, value_name = "TIME")]
     turn_wait: Option<String>,
     #[arg(long, value_name = "TIME")]
     step_timeout: Option<String>,
@@ -157,6 +159,7 @@ impl RunArgs {
 
 impl TuningArgs {
     pub(crate) fn layer(&self, layers: &mut Layers) {
+        layers.flag("takeover", self.takeover.clone());
         layers.flag("turn_wait", self.turn_wait.clone());
         layers.flag("step_timeout", self.step_timeout.clone());
         layers.flag("settle", self.settle.clone());

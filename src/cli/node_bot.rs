@@ -7,8 +7,8 @@ use super::demo;
 use super::failure::Failure;
 use super::frame::{Entry, Frame, Program};
 use crate::bot::{Bot, BotBuilder, Coordination, Durability};
-use crate::config::{Layers, Settings};
-use crate::coordinator::{CoordinatorOptions, MemoryCoordinator};
+use crate::config::{Layers, Settings, TakeoverSetting};
+use crate::coordinator::{CoordinatorOptions, MemoryCoordinator, Takeover};
 use crate::group::MemoryHub;
 use crate::provider::webchat::Webchat;
 use crate::provider::webhook::WebhookProvider;
@@ -47,6 +47,22 @@ pub(crate) fn apply_defaults(options: &Coordination, layers: &Layers, settings: 
     }
 }
 
+/// Returns the minimum wait before a takeover, or `None` if takeover is off.
+fn takeover(
+    options: &Coordination,
+    layers: &Layers,
+    settings: &Settings,
+) -> Result<Option<Duration>, Failure> {
+    // A longer heartbeat interval indicates slow links or disks.
+    let default = Takeover::DEFAULT_WAIT.max(settings.beat * 8);
+    Ok(match TakeoverSetting::read(layers, settings.lease)? {
+        Some(TakeoverSetting::Off) => None,
+        Some(TakeoverSetting::On) => Some(default),
+        Some(TakeoverSetting::After(wait)) => Some(wait),
+        None => options.takeover.unwrap_or((!layers.is_set("lease")).then_some(default)),
+    })
+}
+
 /// The author's bot, checked for options that a node cannot use.
 pub(crate) struct Draft {
     builder: BotBuilder,
@@ -74,7 +90,8 @@ impl Draft {
                     .to_owned(),
             );
         }
-        if own.is_some() || program.custom_coordinator {
+        let is_own = own.is_some() || program.custom_coordinator;
+        if is_own {
             unusable.push(
                 "the coordinator passed to `Coordination::new` cannot be used, because a node \
                  coordinates through the cluster; remove `BotBuilder::coordination`, and change \
@@ -92,6 +109,11 @@ impl Draft {
             tracing::warn!("ignoring an option set in this program's code: {why}");
         }
         apply_defaults(&options, layers, settings);
+        // A `Coordination` that the program built itself has to opt in.
+        if is_own {
+            options.takeover.get_or_insert(None);
+        }
+        options.takeover = Some(takeover(&options, layers, settings)?);
         // The builder validates the token, because an error here would print it.
         if let Some(token) = layers.read("signal_token", |token| Ok(token.to_owned()))? {
             builder = builder.signal_token(token);

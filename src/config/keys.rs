@@ -112,11 +112,21 @@ pub const KEYS: &[Key] = &[
          `/webhooks/demo/replies`.",
     ),
     key(
+        "takeover",
+        "400ms, or off if lease is set",
+        "How long a replica may be unresponsive before another one takes over its chats. This \
+         is a minimum: the wait grows if the replica's host or link is slow. Use a duration of \
+         at least 100ms that is shorter than `lease`, or `off` to wait for the lease to expire. \
+         `on` selects the default, which is 400ms or 8 times `heartbeat_interval`, whichever is \
+         longer.",
+    ),
+    key(
         "lease",
         "15s",
-        "How long an unresponsive replica keeps its chats before they fail over. Range: 500ms \
-         to 1h. A lease shorter than 3s can expire during a leader election, so the replica \
-         temporarily loses its chats; a warning is logged at startup.",
+        "The longest time that an unresponsive replica keeps its chats. Setting it turns \
+         `takeover` off, unless you set that too. Range: 500ms to 1h. A lease shorter than 3s \
+         can expire during a leader election, so the replica temporarily loses its chats; a \
+         warning is logged at startup.",
     ),
     key(
         "turn_wait",
@@ -159,7 +169,7 @@ pub const KEYS: &[Key] = &[
         "supervise",
         "true",
         "Report the exit of a supervised process to the cluster, so that its chats fail over \
-         immediately. Without this report, failover waits for the lease to expire.",
+         immediately. Without this report, a crash is handled like a lost server: see `takeover`.",
     ),
     key(
         "hang_timeout",

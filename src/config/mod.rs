@@ -13,6 +13,7 @@ mod error;
 mod keys;
 mod layers;
 mod providers;
+mod takeover;
 mod values;
 
 use std::ops::RangeInclusive;
@@ -24,6 +25,7 @@ pub use error::{Error, Place};
 pub use keys::{KEYS, Key, find};
 pub use layers::Layers;
 pub use providers::ProviderTable;
+pub(crate) use takeover::TakeoverSetting;
 pub(crate) use values::origins;
 use values::{advertised, boolean, bytes, filter, name, number, path, peers, url};
 
@@ -123,6 +125,8 @@ impl Settings {
             Ok(found.unwrap_or_else(|| HostPort::parse(default).expect("a default is valid")))
         };
         let public_peers = layers.read("public_peers", origins)?.unwrap_or_default();
+        let lease = duration(layers, "lease", "15s", LEASE)?;
+        TakeoverSetting::read(layers, lease)?;
         Ok(Self {
             name: layers.read("name", name)?,
             dir: layers.read("dir", path)?.unwrap_or_else(|| PathBuf::from(".botmesh")),
@@ -134,7 +138,7 @@ impl Settings {
             tls: layers.read("tls", str::parse)?.unwrap_or_default(),
             tls_files: encryption::files(layers)?,
             reply_url: layers.read("reply_url", url)?,
-            lease: duration(layers, "lease", "15s", LEASE)?,
+            lease,
             turn_wait: duration(layers, "turn_wait", "2m", WAIT)?,
             settle: duration(layers, "step_timeout", "1m", WAIT)?,
             sticky: layers.read("sticky", boolean)?.unwrap_or(true),

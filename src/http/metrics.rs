@@ -73,6 +73,19 @@ pub fn write_bot(text: &mut Text, bot: &Bot) {
         let label = figure.label.as_ref().map(|(key, value)| (*key, value.as_str()));
         text.line(&name, label.as_slice(), figure.value as f64);
     }
+    if let Some(stats) = bot.takeover_stats() {
+        let help = "Times that another replica took over from this one";
+        text.counter("botmesh_taken_over_total", help, stats.taken_over);
+        let help = "Takeovers from this replica although it was only briefly unresponsive";
+        text.counter("botmesh_wrong_suspicions_total", help, stats.wrong_suspicions);
+        let help = "Times that this replica paused because its permit had lapsed";
+        text.counter("botmesh_takeover_pauses_total", help, stats.pauses);
+        let name = "botmesh_takeover_wait_seconds";
+        let help =
+            "How long this replica may be unresponsive before a takeover; 0 if not in effect";
+        text.family(name, "gauge", help);
+        text.line(name, &[], stats.wait.unwrap_or_default().as_secs_f64());
+    }
     let backlog = bot.reply_backlog();
     let mut gauge = |name, help, value: fn(&ReplyBacklog) -> u64| {
         text.family(name, "gauge", help);

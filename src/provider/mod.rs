@@ -376,6 +376,16 @@ pub trait Provider: Send + Sync + 'static {
         Duration::from_secs(120)
     }
 
+    /// Returns how long the replica that holds this provider's exclusive session may be unresponsive
+    /// before a [takeover](crate::bot::Coordination::takeover). Defaults to zero, which leaves the
+    /// bot's wait unchanged.
+    ///
+    /// Return a few seconds if reconnecting is costly. The longer wait applies to all chats of that
+    /// replica.
+    fn takeover_wait(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Declares the rows that the provider writes, so that a chat's rows are moved, exported and
     /// deleted with the chat. Defaults to an empty list. If the list is not empty, writing an
     /// undeclared row fails.
@@ -482,6 +492,10 @@ impl<P: Provider + ?Sized> Provider for Arc<P> {
 
     fn send_timeout(&self) -> Duration {
         (**self).send_timeout()
+    }
+
+    fn takeover_wait(&self) -> Duration {
+        (**self).takeover_wait()
     }
 
     fn stored_rows(&self) -> &'static [StoredRows] {

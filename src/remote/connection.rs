@@ -4,6 +4,7 @@
 //! response is read here. A node is given up when
 //!
 //! - the connection ends, or nothing came from it for [`SILENCE_MAX`];
+//! - it has missed a heartbeat, and another node has since answered a [permit request](super::permits);
 //! - it is there and executes nothing of what it was sent for [`STALL_MAX`]: it may have lost the majority;
 //! - it says that it stops. What it has under way is waited for.
 //!
@@ -33,6 +34,8 @@ use crate::{codec, env};
 
 /// Several heartbeats come in this time.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// After this much silence, a heartbeat is overdue.
+const HEARTBEAT_OVERDUE: Duration = Duration::from_millis(wire::HEARTBEAT_MS + 100);
 /// After a pause of this process, what came meanwhile is still in the socket.
 const LAST_READ: Duration = Duration::from_millis(100);
 /// An election takes less.
@@ -54,7 +57,13 @@ pub(super) async fn keep(state: Arc<RemoteState>) -> Infallible {
     let mut next = (env::uuid().as_u128() % all as u128) as usize;
     let mut pause = PAUSE_MIN;
     let mut errors: Vec<ConnectError> = Vec::new();
+    let mut last_attempt = state.clock.now();
     loop {
+        // A node that has just answered is a better choice than the next one in the list.
+        let since = std::mem::replace(&mut last_attempt, state.clock.now());
+        if let Some(bypass) = state.bypass.borrow().filter(|bypass| bypass.sent > since) {
+            next = bypass.node;
+        }
         let address = &state.addresses[next % all];
         next += 1;
         let writer = Arc::new(SendHalf::default());
@@ -174,9 +183,18 @@ async fn serve(
         going_away: false,
     };
     state.accepted(writer);
+    let mut bypass = state.bypass.subscribe();
     loop {
         let silence = if inbox.going_away { DRAIN_TIMEOUT } else { SILENCE_MAX };
-        let received = match timeout(silence, response.chunk()).await {
+        let overdue = state.clock.now() + HEARTBEAT_OVERDUE;
+        let received = tokio::select! {
+            biased;
+            received = timeout(silence, response.chunk()) => received,
+            _ = bypass.wait_for(|bypass| bypass.is_some_and(|bypass| bypass.sent >= overdue)) => {
+                return "the node is unresponsive, and another node is responding".to_owned();
+            }
+        };
+        let received = match received {
             Ok(received) => received,
             Err(_) if inbox.going_away => return "the node is shutting down".to_owned(),
             Err(_) => match timeout(LAST_READ, response.chunk()).await {

@@ -31,14 +31,16 @@
 //! - The client measures its lease locally, starting just before it sends each renewal.
 //! - A command that was sent but received no response has an unknown outcome, unless it is safe to
 //!   resend.
-//! - A crashed remote bot is detected only when its lease expires, because no node's supervisor
-//!   watches its process.
+//! - No supervisor watches a remote bot. If it crashes, its chats fail over after the
+//!   [takeover](crate::bot::Coordination::takeover) wait if that is set, and otherwise when its
+//!   lease expires.
 
 mod connection;
 mod credentials;
 mod error;
 mod files;
 mod groups;
+mod permits;
 mod request_queue;
 mod send_half;
 mod session_cache;
@@ -56,8 +58,8 @@ use tokio::task::JoinHandle;
 use crate::clock::{BootInstant, Clock};
 use crate::env;
 use crate::group::{
-    Blobs, ExecuteError, Group, Query, QueryResult, RemoteMachine, SessionReads, Unavailable,
-    Wakeups,
+    Blobs, ExecuteError, Group, PermitAnswer, Query, QueryResult, RemoteMachine, SessionReads,
+    Unavailable, Wakeups,
 };
 use crate::machine::{Command, Machine, QueueKey, Reply};
 use crate::raft::Secret;
@@ -83,6 +85,8 @@ const ANSWER_GRACE: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// After so much silence the kernel looks whether the node's machine is still there.
 const KEEPALIVE: Duration = Duration::from_secs(10);
+/// How long a connection for permit requests may be idle. An older one may lead to a node that has since restarted.
+const POOL_IDLE: Duration = Duration::from_secs(2);
 
 /// A connection to a cluster that runs in other processes. Clones share the connection, which
 /// closes when the last clone is dropped.
@@ -159,7 +163,9 @@ impl RemoteGroup {
     ) -> Result<Self, RemoteError> {
         let follow = credentials::follow(secret.clone(), known, tls.clone());
         let options = Options { idle_max: 0, alive: KEEPALIVE, ..Options::new(LINK_TIMEOUT) };
-        let state = Arc::new(RemoteState::new(addresses, secret, Client::new(tls, options)));
+        let pooled = Options { idle: POOL_IDLE, ..Options::new(LINK_TIMEOUT) };
+        let (http, pooled) = (Client::new(tls.clone(), options), Client::new(tls, pooled));
+        let state = Arc::new(RemoteState::new(addresses, secret, http, pooled));
         let keep = connection::keep(state.clone());
         let keeper = Arc::new(Keeper(task::spawn(async {
             tokio::select! {
@@ -308,7 +314,10 @@ impl RemoteGroup {
 }
 
 fn renews_lease(command: &Command) -> bool {
-    matches!(command, Command::RenewSession { .. } | Command::RenewLock { .. })
+    matches!(
+        command,
+        Command::RenewSession { .. } | Command::RenewLock { .. } | Command::SetTakeover { .. }
+    )
 }
 
 fn encryption(error: impl fmt::Display) -> RemoteError {
@@ -402,6 +411,14 @@ impl Group for RemoteGroup {
             ServerMessage::Barrier(Ok(())) => Ok(()),
             other => Err(reason(other)),
         }
+    }
+
+    async fn permit(
+        &self,
+        session: Incarnation,
+        deadline: BootInstant,
+    ) -> Result<PermitAnswer, Unavailable> {
+        permits::request(&self.state, session, deadline).await
     }
 
     fn read(&self, look: &mut dyn FnMut(&Machine)) {

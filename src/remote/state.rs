@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
 
 use super::error::ConnectError;
+use super::permits::Bypass;
 use super::request_queue::RequestQueue;
 use super::send_half::SendHalf;
 use super::session_cache::SessionCache;
@@ -33,6 +34,10 @@ pub(super) struct RemoteState {
     pub(super) addresses: Vec<String>,
     pub(super) secret: Secret,
     pub(super) http: Client,
+    /// Reuses its connections, unlike `http`.
+    pub(super) pooled: Client,
+    /// The last permit request that the connected node did not answer first.
+    pub(super) bypass: watch::Sender<Option<Bypass>>,
     pub(super) clock: SystemClock,
     pub(super) wakeups: Wakeups,
     /// Plain mutexes: held for a few map accesses, never over an await. If both are held, this one is first.
@@ -51,12 +56,19 @@ fn boot_ms(now: BootInstant) -> u64 {
 }
 
 impl RemoteState {
-    pub(super) fn new(addresses: Vec<String>, secret: Secret, http: Client) -> Self {
+    pub(super) fn new(
+        addresses: Vec<String>,
+        secret: Secret,
+        http: Client,
+        pooled: Client,
+    ) -> Self {
         let clock = SystemClock;
         Self {
             addresses,
             secret,
             http,
+            pooled,
+            bypass: watch::channel(None).0,
             clock,
             wakeups: Wakeups::new(),
             requests: Mutex::default(),
@@ -71,6 +83,14 @@ impl RemoteState {
     /// The highest level of commands that both the group and this program know.
     pub(super) fn level(&self) -> u32 {
         self.level.load(Relaxed).min(LEVEL)
+    }
+
+    /// Returns the index of the connected node's address.
+    pub(super) fn connected_node(&self) -> Option<usize> {
+        match &*self.connection.borrow() {
+            ConnectionState::Connected(to) => self.addresses.iter().position(|one| one == to),
+            ConnectionState::Connecting | ConnectionState::Refused(_) => None,
+        }
     }
 
     /// The group's time of day, ms.

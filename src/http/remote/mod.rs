@@ -6,6 +6,8 @@
 //! | `session_updates` | what happens to a session, with everything that its bot reads of it |
 //! | `files` | files, one request each |
 //!
+//! Permit requests are also separate requests, which this file relays to the leader.
+//!
 //! Invariants: a connection is one long HTTP request. So it takes one of the listener's slots and ends with it, and
 //! nothing of it runs in a task of its own. It owns nothing in the group: a session lives on, and its bot comes
 //! back through any node.
@@ -18,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::{Path, Request, State};
 use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -27,11 +29,16 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::error::ApiError;
+use crate::codec;
 use crate::group::Group;
 use crate::remote::wire;
+use crate::types::Incarnation;
 
 /// How long a node may take to apply what was committed before it accepts a bot.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The longest time that a permit request may wait for the leader.
+const PERMIT_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
 struct Served {
@@ -47,6 +54,7 @@ pub(super) fn router(group: Arc<dyn Group>, stop: CancellationToken) -> Router {
         .route(wire::PATH, post(connect))
         .route(&one, get(files::load).put(files::keep))
         .route(&all, post(files::tend))
+        .route(&format!("{}/permits/{{session}}/{{timeout_ms}}", wire::PATH), post(permit))
         .with_state(Served { group, stop })
 }
 
@@ -65,6 +73,18 @@ async fn connect(State(served): State<Served>, request: Request) -> Result<Respo
     let kind = (header::CONTENT_TYPE, "application/octet-stream".to_owned());
     let version = (HeaderName::from_static(wire::VERSION_HEADER), version.to_string());
     Ok(([kind, version], Body::from_stream(answers)).into_response())
+}
+
+async fn permit(
+    State(Served { group, .. }): State<Served>,
+    Path((session, timeout_ms)): Path<(u64, u64)>,
+) -> Result<Vec<u8>, ApiError> {
+    let deadline = group.clock().now() + Duration::from_millis(timeout_ms).min(PERMIT_TIMEOUT_MAX);
+    let answer =
+        group.permit(Incarnation(session), deadline).await.map_err(ApiError::NotExecuted)?;
+    let mut body = Vec::new();
+    codec::encode_onto(&answer, &mut body);
+    Ok(body)
 }
 
 fn other_version(theirs: &str) -> Response {

@@ -102,6 +102,11 @@ impl Provider for Discord {
         Capabilities { exclusive_session: true, listed: 0, sends: true }
     }
 
+    /// A session that cannot be resumed counts against Discord's daily limit of logins.
+    fn takeover_wait(&self) -> std::time::Duration {
+        std::time::Duration::from_secs(5)
+    }
+
     fn validate(&self) -> Result<(), String> {
         super::require_secret("token", &self.token)
     }

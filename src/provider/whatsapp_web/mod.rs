@@ -238,6 +238,11 @@ impl Provider for WhatsAppWeb {
         Capabilities { exclusive_session: true, listed: 0, sends: true }
     }
 
+    /// A new connection takes several seconds, and frequent reconnects can get an account banned.
+    fn takeover_wait(&self) -> std::time::Duration {
+        std::time::Duration::from_secs(10)
+    }
+
     async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
         connection::run(self, link).await
     }
