@@ -79,6 +79,7 @@ spec:
             - name: BOTMESH_PEERS
               value: botmesh-0.botmesh:9101,botmesh-1.botmesh:9101,botmesh-2.botmesh:9101
             - {name: BOTMESH_SECRET_FILE, value: /run/secrets/botmesh/secret}
+            - {name: BOTMESH_TAKEOVER, value: "on"}
             # Nothing on the public listener is open to anyone.
             - {name: BOTMESH_WEBCHAT, value: signed}
             - {name: BOTMESH_WEBHOOK_REPLIES, value: signed}

@@ -8,7 +8,7 @@
 use std::path::PathBuf;
 
 use botmesh::bot::{Bot, BotBuilder, Coordination, Result, Route};
-use botmesh::coordinator::CoordinatorOptions;
+use botmesh::coordinator::{CoordinatorOptions, Takeover};
 use botmesh::provider::webhook::WebhookProvider;
 use botmesh::raft::Secret;
 use botmesh::remote::RemoteGroup;
@@ -31,7 +31,7 @@ async fn main() -> Result {
     let bot = handlers(Bot::builder())
         .provider(WebhookProvider::new("web"))
         .store(store)
-        .coordination(coordination)
+        .coordination(coordination.takeover(Takeover::DEFAULT_WAIT))
         .build()
         .await?;
     let public = TcpListener::bind("127.0.0.1:0").await?;

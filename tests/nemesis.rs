@@ -30,8 +30,9 @@ use std::time::{Duration, Instant};
 
 use nemesis::load::{Doors, Load, Seen};
 use nemesis::plan::{ALL, Kind, Plan};
-use nemesis::strike::{ANSWERED_AGAIN, Nemesis, READY_AGAIN, possible};
+use nemesis::strike::{ANSWERED_AGAIN, Nemesis, READY_AGAIN, has_takeover, possible, pulses_of};
 use support::demo::Demo;
+use support::pulses;
 
 /// One attempt at a node may take so long: it may be frozen.
 const ATTEMPT: Duration = Duration::from_secs(3);
@@ -41,6 +42,8 @@ const USERS: u64 = 6;
 const PROGRAMS: u64 = 3;
 /// A run that met fewer kinds of fault than this has shown nothing.
 const KINDS_MIN: usize = 12;
+/// The leader logs this for each takeover. Metrics would not survive the restarts.
+const TAKEOVER_LOGGED: &str = "took over the work of an unresponsive replica";
 
 fn number(name: &str) -> Option<f64> {
     let text = std::env::var(name).ok()?;
@@ -158,7 +161,13 @@ async fn b1_e2_g1_k6_the_group_keeps_its_word_whatever_fails() {
         seen.messages += chat.said();
         seen.chats += 1;
     }
+    let polls = pulses::read(&pulses_of(&nemesis.cluster));
+    let late = pulses::late(&polls).into_iter();
+    seen.violations.extend(late.map(|poll| format!("a poll after a failover: {poll:?}")));
     summary(seed, took, &done, &mut seen);
+    let logs = nemesis.cluster.nodes.iter().map(|node| node.printed());
+    let takeovers: usize = logs.map(|log| log.matches(TAKEOVER_LOGGED).count()).sum();
+    println!("  {takeovers} takeovers; {} polls of handlers checked", polls.len());
     assert!(seen.violations.is_empty(), "violations: {:#?}", seen.violations);
     let counts = &doors.api.counts;
     assert_eq!(*counts.differing.lock().unwrap(), Vec::<String>::new(), "answers under one key");
@@ -177,6 +186,8 @@ async fn b1_e2_g1_k6_the_group_keeps_its_word_whatever_fails() {
     assert!(seen.unknown > 0 || counts.settled_by_retry.load(Relaxed) > 0, "coverage: no doubt");
     assert!(seen.messages >= 100 && seen.histories >= 10, "coverage: {seen:?}");
     assert!(nemesis.gallery.is_none() || seen.files >= 20, "coverage: {} files", seen.files);
+    assert_eq!(takeovers > 0, has_takeover(), "coverage: {takeovers} takeovers");
+    assert!(nemesis.gallery.is_none() || polls.len() >= 100, "coverage: {} polls", polls.len());
     println!("PASSED: every check except those of the payments");
 
     // Phase 5: the payments come last, so that a violation there does not hide the other results.

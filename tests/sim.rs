@@ -10,12 +10,16 @@
 mod load;
 #[path = "sim/storm.rs"]
 mod storm;
+#[path = "sim/takeover.rs"]
+mod takeover;
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use botmesh::coordinator::Takeover;
 use botmesh::store::{Authority, Consistency, Expect, Op, RowKey, Store as _, Table};
 use botmesh::testing::{SimCluster, SimCounts};
 use load::Bugs;
@@ -273,6 +277,57 @@ fn i3_a_sweep_over_many_seeds_finds_nothing_and_misses_no_fault() {
     assert!(!whole || missed.is_empty(), "coverage: the sweep did not meet {missed:?}");
 }
 
+/// A wait that most simulated faults outlast.
+fn with_takeover() -> Plan {
+    Plan { takeover: Some(Duration::from_millis(200)), ..Plan::default() }
+}
+
+#[test]
+fn i3_tw2_nothing_acts_after_a_takeover_under_any_fault() {
+    // A permit allows two clocks to differ by a tenth.
+    const DRIFT_PPM: i64 = 45_000;
+    let seeds = match number("BOTMESH_SEED") {
+        Some(seed) => seed..=seed,
+        None => 1..=number("BOTMESH_SEEDS").unwrap_or(SEEDS).div_ceil(8),
+    };
+    let (mut takeovers, mut actions) = (0, takeover::ACTIVITIES.map(|_| 0));
+    for seed in seeds.clone() {
+        let run = run(storm::drifting(seed, DRIFT_PPM), &with_takeover());
+        let run = run.unwrap_or_else(|panic| panic!("seed {seed}: {panic}"));
+        assert_eq!(run.faults, Vec::<String>::new(), "seed {seed}");
+        takeovers += run.record.oracle.takeovers();
+        for (count, activity) in actions.iter_mut().zip(takeover::ACTIVITIES) {
+            *count += run.record.oracle.actions(activity);
+        }
+    }
+    println!("{takeovers} takeovers; {actions:?} actions of {:?}", takeover::ACTIVITIES);
+    assert!(seeds.count() < 10 || (takeovers > 0 && !actions.contains(&0)), "coverage");
+}
+
+#[test]
+fn i3_tw1_an_election_takes_over_only_the_replica_of_the_lost_leader() {
+    for seed in 1..=6 {
+        let oracle = Arc::<takeover::Oracle>::default();
+        let reported = oracle.clone();
+        let program =
+            move |replica| takeover::probe(replica, reported.clone(), Takeover::DEFAULT_WAIT);
+        SimCluster::new(3).seed(seed).replicas(program).run(|sim| async move {
+            sim.until("takeover to be in effect", || oracle.armed().len() == 3).await;
+            sim.sleep(Duration::from_millis(500 + sim.random(100))).await;
+            let (lost, before, began) = (sim.led().await, oracle.armed(), sim.now());
+            sim.isolate(lost);
+            sim.until("the takeover", || oracle.takeovers() > 0).await;
+            let took = sim.now() - began;
+            assert!(took < Duration::from_millis(1_500), "the takeover took {took:?}");
+            sim.sleep(Duration::from_secs(1)).await;
+            for host in (0..3).filter(|host| *host != lost) {
+                assert_eq!(oracle.armed().get(&host), before.get(&host), "host {host}");
+            }
+            assert_eq!((oracle.takeovers(), oracle.violations()), (1, Vec::new()));
+        });
+    }
+}
+
 // ------------------------------------------------------------------------ bugs put in on purpose
 
 /// So many seeds have to be enough to show a bug.
@@ -347,7 +402,14 @@ fn museum_a_simulated_leader_whose_clock_is_far_too_fast_is_caught() {
     caught("a fast leader", &cut_off(), |seed| clocks(seed, 1_500_000, 0), two_at_once);
 }
 
-/// The counterpart of the two before: as far apart as the margin of a lease allows.
+#[test]
+fn museum_a_simulated_replica_whose_permit_outlasts_its_takeover_is_caught() {
+    let plan = Plan { kinds: vec![Kind::Cut], users: 0, ..with_takeover() };
+    let is_late = |fault: &str| fault.contains("acted after");
+    caught("a slow permit", &plan, |seed| clocks(seed, 0, -500_000), is_late);
+}
+
+/// The counterpart of the tests with wrong clocks: as far apart as the margin of a lease allows.
 #[test]
 fn i3_clocks_as_wrong_as_a_lease_bears_break_nothing() {
     for seed in 1..=number("BOTMESH_SEEDS").unwrap_or(SEEDS).div_ceil(8) {

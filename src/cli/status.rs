@@ -48,7 +48,20 @@ pub(crate) async fn show(settings: &Settings, args: &CallArgs) -> Result<String,
     if args.json {
         return Ok(pretty(&value));
     }
-    Ok(table(&status, &describe(&client, &status).await) + &stored_files::status_lines(&value))
+    let table = table(&status, &describe(&client, &status).await);
+    Ok(table + &takeover_line(&value) + &stored_files::status_lines(&value))
+}
+
+/// Lists the sessions that can be taken over, each with its current wait.
+fn takeover_line(status: &serde_json::Value) -> String {
+    let waits = BTreeMap::<u64, u64>::deserialize(&status["takeover_waits_ms"]).unwrap_or_default();
+    let describe = |(session, ms): (&u64, &u64)| {
+        format!("{:.1} s (incarnation {session})", *ms as f64 / 1000.0)
+    };
+    match waits.iter().map(describe).collect::<Vec<_>>().join(", ") {
+        waits if waits.is_empty() => waits,
+        waits => format!("takeover waits: {waits}\n"),
+    }
 }
 
 /// Requests the description of each reachable node. Older versions and embedded nodes have none.

@@ -110,6 +110,10 @@ impl Load {
                 stop.clone(),
             ));
         }
+        // Only the program that can send files has the `pulse` handler.
+        for node in 0..doors.gallery.as_ref().map_or(0, |_| doors.demo.api.nodes()) {
+            tasks.spawn(pulse(doors.demo.clone(), node, seen.clone(), stop.clone()));
+        }
         for program in 0..programs {
             let numbers = (program..).step_by(programs as usize);
             tasks.spawn(work(doors.api.clone(), numbers, seen.clone(), stop.clone()));
@@ -185,6 +189,19 @@ async fn talk(
         if stop.load(Relaxed) {
             return;
         }
+    }
+}
+
+/// Keeps a handler running on one node, so that every fault interrupts one.
+async fn pulse(demo: Demo, node: usize, seen: Arc<Mutex<Seen>>, stop: Arc<AtomicBool>) {
+    for number in (0..).take_while(|_| !stop.load(Relaxed)) {
+        let mut chat = Chat::new(&demo, format!("pulse{node}-{number}"), PATIENCE);
+        while chat.said() < MESSAGES_A_CHAT && !stop.load(Relaxed) {
+            chat.say(node, "pulse", "done").await;
+            chat.is_answered().await;
+        }
+        let faults = chat.faults().await;
+        seen.lock().unwrap().violations.extend(faults);
     }
 }
 

@@ -31,7 +31,8 @@ async fn sessions(cluster: &Cluster) -> BTreeMap<String, u64> {
 async fn m3_no_lease_ends_while_every_processor_is_busy() {
     let seconds = std::env::var("TEST_OVERLOAD_SECONDS").ok();
     let seconds = seconds.map_or(20, |seconds| seconds.parse().expect("a number of seconds"));
-    let cluster = Cluster::start(Options::nodes(3)).await;
+    // This is the default lease. Setting it turns takeover off, so only a lease can end a session.
+    let cluster = Cluster::start(Options::nodes(3).lease("15s")).await;
     let before = sessions(&cluster).await;
     assert_eq!(before.len(), 3, "a session a replica: {before:?}");
     let doors = Doors {

@@ -93,13 +93,19 @@ impl Nemesis {
         let links = Links::start(3).await;
         let lease = format!("{}ms", LEASE.as_millis());
         let (soft, hard) = DESCRIPTORS;
-        let options = Options::nodes(3).lease(&lease).descriptors(soft, hard).program(program());
+        let mut options =
+            Options::nodes(3).lease(&lease).descriptors(soft, hard).program(program());
+        if has_takeover() {
+            options.args.push("--takeover=on".to_owned());
+        }
         let cluster = Cluster::start_prepared(&options, arena, |cluster| {
             links.lead_to(cluster);
             let (file, notes) = (cluster.root().join("botmesh.toml"), notes_of(cluster));
             std::fs::write(&file, platform.as_ref().map_or_else(String::new, platform::settings))
                 .unwrap();
+            let pulses = pulses_of(cluster).display().to_string();
             for node in &mut cluster.nodes {
+                node.env.push(("PULSES".to_owned(), pulses.clone()));
                 node.env.push(("BOTMESH_CONFIG".to_owned(), file.display().to_string()));
                 node.env.push(("NOTES".to_owned(), notes.display().to_string()));
                 node.env.extend(payments.iter().flat_map(|payments| payments.env("main")));
@@ -473,6 +479,16 @@ impl Nemesis {
 /// Where the bot notes which slow steps it has done.
 fn notes_of(cluster: &Cluster) -> PathBuf {
     cluster.root().join("notes")
+}
+
+/// Returns the file in which the bot's `pulse` handler records its polls.
+pub(crate) fn pulses_of(cluster: &Cluster) -> PathBuf {
+    cluster.root().join("pulses")
+}
+
+/// Returns `false` if `TEST_TAKEOVER=off` selects failover by lease only.
+pub(crate) fn has_takeover() -> bool {
+    !std::env::var("TEST_TAKEOVER").is_ok_and(|value| value == "off")
 }
 
 /// The kinds that can be done.

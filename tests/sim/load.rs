@@ -14,6 +14,7 @@ use botmesh::testing::{Replica, Sim};
 use botmesh::types::{ChatKey, Prefix};
 use parking_lot::Mutex;
 
+use crate::takeover::{self, Oracle};
 use support::linearize::{Call, Verdict};
 use support::models::{
     CheckpointAnswer, CheckpointCall, CheckpointOp, Condition, check_checkpoint,
@@ -28,6 +29,8 @@ const ROWS: u64 = 2;
 const LEASE: Duration = Duration::from_millis(500);
 /// The lease of the bot.
 const BOT_LEASE: Duration = Duration::from_millis(600);
+/// The lease of the bot if it uses takeovers.
+const TAKEOVER_LEASE: Duration = Duration::from_secs(3);
 
 /// What is done wrong on purpose.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,6 +49,9 @@ pub(crate) struct Record {
     bugs: Bugs,
     /// One of so many turns is held for longer than a lease.
     long_turns: u64,
+    /// The takeover wait of the bots, if they use takeovers.
+    takeover: Option<Duration>,
+    pub(crate) oracle: Arc<Oracle>,
     held: Mutex<BTreeMap<(String, u64), Held>>,
     calls: Mutex<BTreeMap<String, Vec<CheckpointCall>>>,
     values: AtomicUsize,
@@ -57,8 +63,8 @@ fn ns(replica: &Replica) -> u64 {
 }
 
 impl Record {
-    pub(crate) fn new(bugs: Bugs, long_turns: u64) -> Self {
-        Self { bugs, long_turns, ..Self::default() }
+    pub(crate) fn new(bugs: Bugs, long_turns: u64, takeover: Option<Duration>) -> Self {
+        Self { bugs, long_turns, takeover, ..Self::default() }
     }
 
     pub(crate) fn stop(&self) {
@@ -93,6 +99,7 @@ impl Record {
                 Verdict::GaveUp { visited } => faults.push(format!("{key}: gave up at {visited}")),
             }
         }
+        faults.extend(self.oracle.violations());
         faults
     }
 }
@@ -104,14 +111,24 @@ fn prefix(name: &str) -> Prefix {
 /// The program of a replica: a bot with durability, one that takes turns, one that writes.
 pub(crate) async fn all(replica: Replica, record: Arc<Record>) -> Result<(), BoxError> {
     tokio::spawn(take_turns(replica.clone(), record.clone()));
-    tokio::spawn(write(replica.clone(), record));
-    bot(replica).await
+    tokio::spawn(write(replica.clone(), record.clone()));
+    let Some(wait) = record.takeover else { return bot(replica).await };
+    let probe = takeover::probe(replica.clone(), record.oracle.clone(), wait);
+    futures_util::future::try_join(probe, shop(replica, TAKEOVER_LEASE, Some(wait))).await.map(drop)
 }
 
 /// The order flow, with durability.
 pub(crate) async fn bot(replica: Replica) -> Result<(), BoxError> {
+    shop(replica, BOT_LEASE, None).await
+}
+
+async fn shop(
+    replica: Replica,
+    lease: Duration,
+    takeover: Option<Duration>,
+) -> Result<(), BoxError> {
     let shop = prefix("shop");
-    let coordination = Coordination::new(replica.coordinator(&shop, BOT_LEASE));
+    let coordination = Coordination::new(replica.coordinator(&shop, lease)).takeover(takeover);
     let bot = botmesh::cli::demo::flows(Bot::builder())
         .provider(replica.provider("x"))
         .store(replica.store(&shop))

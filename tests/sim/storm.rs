@@ -61,9 +61,14 @@ pub(crate) struct Run {
 
 /// The group of a seed; its clocks are wrong within what leases bear.
 pub(crate) fn group(seed: u64) -> SimCluster {
+    drifting(seed, DRIFT_PPM)
+}
+
+/// The cluster of a seed, with boot clocks that drift by up to `drift_ppm`.
+pub(crate) fn drifting(seed: u64, drift_ppm: i64) -> SimCluster {
     let drift = |salt: u64| {
         let mixed = (seed.wrapping_add(salt)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40;
-        (mixed % (2 * DRIFT_PPM as u64 + 1)) as i64 - DRIFT_PPM
+        (mixed % (2 * drift_ppm as u64 + 1)) as i64 - drift_ppm
     };
     let limits = NodeLimits::snapshots_every(SNAPSHOT_EVERY);
     (0..3).fold(SimCluster::new(3).seed(seed).limits(limits), |group, host| {
@@ -86,6 +91,8 @@ pub(crate) struct Plan {
     pub(crate) bugs: Bugs,
     /// Every disk says that it has synced what it has not.
     pub(crate) disks_lie: bool,
+    /// The takeover wait of the bots, if they use takeovers.
+    pub(crate) takeover: Option<Duration>,
 }
 
 impl Default for Plan {
@@ -97,6 +104,7 @@ impl Default for Plan {
             long_turns: 8,
             bugs: Bugs::default(),
             disks_lie: false,
+            takeover: None,
         }
     }
 }
@@ -108,14 +116,19 @@ pub(crate) fn run(seed: u64) -> Run {
 
 /// Runs a group by a plan.
 pub(crate) fn run_in(group: SimCluster, plan: Plan) -> Run {
-    let record = Arc::new(Record::new(plan.bugs, plan.long_turns));
+    let record = Arc::new(Record::new(plan.bugs, plan.long_turns, plan.takeover));
     let (noting, replicas) = (record.clone(), record.clone());
     let group = group.replicas(move |replica| load::all(replica, replicas.clone()));
     let report = group.report(|sim| async move {
         (0..3).filter(|_| plan.disks_lie).for_each(|host| sim.disk_lies(host));
         sim.led().await;
+        let mut orders_until = plan.lasts;
+        if plan.takeover.is_some() {
+            sim.until("takeover to be in effect", || noting.oracle.armed().len() == 3).await;
+            orders_until += sim.now();
+        }
         let names = ["ann", "bob"].into_iter().take(plan.users);
-        let users = names.map(|name| orders(&sim, name, plan.lasts, plan.bugs));
+        let users = names.map(|name| orders(&sim, name, orders_until, plan.bugs));
         let users = futures_util::future::join_all(users);
         let (kinds, _) =
             futures_util::future::join(storm(&sim, &plan.kinds, plan.lasts), users).await;

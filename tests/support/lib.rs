@@ -24,6 +24,7 @@ pub mod models;
 pub mod pages;
 pub mod ports;
 pub mod proxy;
+pub mod pulses;
 pub mod session;
 pub mod simulated;
 pub mod smtp;

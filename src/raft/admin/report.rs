@@ -2,6 +2,7 @@
 //!
 //! Programs construct [`Status`] by listing its fields, so additions go into the JSON only.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use serde::Serialize;
@@ -26,6 +27,8 @@ pub(crate) struct StatusReport {
     /// The free space on the disk of this node's data directory.
     pub(crate) disk_free_bytes: Option<u64>,
     pub(crate) files: FileReport,
+    /// The takeover wait of each session that has one, by incarnation.
+    takeover_waits_ms: BTreeMap<u64, u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -46,7 +49,15 @@ impl NodeState {
             let (name, message) = (node.name.clone(), why.describe(&node.name));
             Some(Impaired { id: node.id, name, reason: why.code(), message })
         });
+        let takeover_waits_ms = self.member().map(|member| {
+            member.state.read(|machine| {
+                let wait = |(session, _)| Some((session, machine.takeover_wait_ms(session)?));
+                let waits = machine.takeover_waits().filter_map(wait);
+                waits.map(|(session, wait_ms)| (session.0, wait_ms)).collect()
+            })
+        });
         StatusReport {
+            takeover_waits_ms: takeover_waits_ms.unwrap_or_default(),
             impaired: impaired.collect(),
             can_commit: member.is_some() && verdict.as_ref().is_none_or(|known| known.can_commit),
             // The real disk must not influence a simulation, or a seed would not replay.
