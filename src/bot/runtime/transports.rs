@@ -177,7 +177,7 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
             biased;
             () = runtime.reached(Phase::Closing) => return,
             () = runtime.drain.becomes(true) => continue,
-            lead = runtime.campaign(&name, Duration::ZERO) => lead,
+            lead = runtime.campaign(&name, provider.takeover_wait()) => lead,
         };
         let lead = match lead {
             Ok(lead) => Arc::new(lead),
