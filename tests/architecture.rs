@@ -271,12 +271,12 @@ fn anchors(page: &str, begin: &str) -> BTreeSet<String> {
     ids.filter_map(|id| id.strip_prefix(begin)).map(str::to_owned).collect()
 }
 
-/// Whether this is a letter, or `d` and a letter, followed by a number: the id of a guarantee or case.
+/// Whether this is one or two letters followed by a number: the id of a guarantee or case. `me` and `td` number the
+/// cases of the providers' own tests instead.
 fn is_id(part: &str) -> bool {
-    let letter = |c: char| c.is_ascii_lowercase();
-    let durable = part.strip_prefix('d').and_then(|rest| rest.strip_prefix(letter));
-    let number = durable.or_else(|| part.strip_prefix(letter));
-    number.is_some_and(|n| !n.is_empty() && n.bytes().all(|byte| byte.is_ascii_digit()))
+    let letters = part.trim_end_matches(|c: char| c.is_ascii_digit());
+    let is_prefix = matches!(letters.as_bytes(), [b'a'..=b'z'] | [b'a'..=b'z', b'a'..=b'z']);
+    is_prefix && letters != part && !["me", "td"].contains(&letters)
 }
 
 fn differ(page: &str, what: &str, claimed: &BTreeSet<String>, listed: &BTreeSet<String>) -> String {

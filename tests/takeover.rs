@@ -6,3 +6,9 @@
 mod bench;
 #[path = "takeover/outage.rs"]
 mod outage;
+#[path = "takeover/processes.rs"]
+mod processes;
+#[path = "takeover/remote.rs"]
+mod remote;
+#[path = "takeover/setting.rs"]
+mod setting;
