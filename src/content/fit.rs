@@ -284,7 +284,7 @@ fn plain_runs(content: &Content) -> Vec<Run> {
         // A link in several parts shows its address after the last.
         let ends = runs.get(n + 1).is_none_or(|next| next.link != run.link);
         if let Some(url) = run.link.as_ref().filter(|url| ends && !run.text.contains(*url)) {
-            shown = format!("{shown} ({url})");
+            shown.extend([" (", url, ")"]);
         }
     }
     vec![Run::by_hand(shown)]

@@ -1,6 +1,6 @@
 //! Markdown that arrives at run time, such as the answer of a language model (guarantees AM1 to AM6).
 //!
-//! The text is parsed into a flat list of [nodes](parse::Node), which become either [runs](Run) or HTML. The runs
+//! The text is parsed into a flat list of [nodes](parse::Node), which become either [runs](super::Run) or HTML. The runs
 //! are complete without the fields that only Markdown sets, so a bot of an earlier release can send them.
 
 mod html;
@@ -11,7 +11,6 @@ mod preview;
 mod source;
 mod table;
 
-use super::run::Run;
 use super::said::Content;
 
 impl Content {
@@ -75,9 +74,5 @@ impl Content {
 /// Parses a complete text. A text that is nothing but markup is shown as it was written.
 fn nodes(source: &str) -> Vec<parse::Node> {
     let nodes = parse::nodes(source);
-    let literal = || source::visible(source.trim());
-    if nodes.iter().any(parse::Node::is_visible) || literal().is_empty() {
-        return nodes;
-    }
-    vec![parse::Node::Text { heading: 0, runs: vec![Run::plain(literal())] }]
+    if nodes.iter().any(parse::Node::is_visible) { nodes } else { parse::literal(source) }
 }

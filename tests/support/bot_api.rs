@@ -489,7 +489,9 @@ fn edit(shared: &Shared, method: &str, asked: &Value) -> Response {
         return error(400, "Bad Request: there is no text in the message to edit");
     } else if ["text", "entities", "reply_markup"].iter().all(|field| old[field] == asked[field]) {
         return error(400, "Bad Request: message is not modified");
-    } else if let Some(fault) = fault("sendmessage", asked) {
+    } else if let Some(fault) = fault("sendmessage", asked)
+        .or_else(|| super::content_rules::telegram("sendmessage", asked, &[]))
+    {
         return error(400, fault);
     } else {
         inner.shown.insert(id, asked.clone());

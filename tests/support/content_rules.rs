@@ -49,10 +49,24 @@ fn lacks_domain(url: &Value) -> bool {
     })
 }
 
+/// Returns `true` if a Telegram entity has an unknown type, or does not cover whole characters of `shown`.
+fn is_invalid_entity(entity: &Value, shown: &[u16]) -> bool {
+    let types = "bold italic underline strikethrough spoiler code pre text_link text_mention \
+                 blockquote expandable_blockquote custom_emoji";
+    let number = |field: &str| usize::try_from(entity[field].as_u64()?).ok();
+    let range = number("offset").zip(number("length")).map(|(at, length)| at..at + length);
+    let covered = range.and_then(|range| shown.get(range));
+    covered.is_none_or(|covered| String::from_utf16(covered).is_err())
+        || !types.split(' ').any(|known| entity["type"] == known)
+        || (entity["type"] == "text_link") != entity["url"].is_string()
+}
+
 /// Checks a Bot API call. `method` is in lowercase.
 pub(super) fn telegram(method: &str, asked: &Value, files: &[Posted]) -> Option<&'static str> {
     let entities = [items(&asked["entities"]), items(&asked["caption_entities"])].concat();
     let url_bytes: usize = entities.iter().map(|entity| text(&entity["url"]).len()).sum();
+    let shown: Vec<u16> =
+        text(asked.get("text").unwrap_or(&asked["caption"])).encode_utf16().collect();
     let keyboard = &asked["reply_markup"]["inline_keyboard"];
     let buttons: Vec<&Value> = items(keyboard).iter().flat_map(items).collect();
     let invisible = |c: char| c.is_whitespace() || "\u{200b}\u{200e}\u{2800}\u{feff}".contains(c);
@@ -73,6 +87,10 @@ pub(super) fn telegram(method: &str, asked: &Value, files: &[Posted]) -> Option<
         (
             entities.iter().any(|one| lacks_domain(&one["url"])),
             "Bad Request: entity URL is invalid",
+        ),
+        (
+            entities.iter().any(|one| is_invalid_entity(one, &shown)),
+            "Bad Request: can't parse entities",
         ),
         (buttons.iter().any(|one| lacks_domain(&one["url"])), "Bad Request: BUTTON_URL_INVALID"),
         (
@@ -110,7 +128,10 @@ pub(super) fn discord(asked: &Value) -> bool {
             || (button["url"].is_null() && !(1..=100).contains(&chars(&button["custom_id"])))
     };
     let quote = asked["message_reference"]["message_id"].as_str();
+    // A bot can suppress embeds and notifications, and make a message ephemeral.
+    let flags = asked["flags"].as_u64().unwrap_or_default();
     rows.len() > 5
+        || flags & !(1 << 2 | 1 << 6 | 1 << 12) != 0
         || rows.iter().flat_map(|row| items(&row["components"])).any(is_invalid)
         || items(&asked["embeds"]).iter().any(|embed| chars(&embed["image"]["url"]) > 2_048)
         || quote.is_some_and(|id| id.parse::<u64>().is_err())

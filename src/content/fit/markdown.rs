@@ -47,6 +47,9 @@ pub(super) fn trimmed(mut runs: Vec<Run>) -> Vec<Run> {
     while runs.last().is_some_and(is_empty) {
         runs.pop();
     }
+    if let Some(last) = runs.last_mut() {
+        last.text.truncate(last.text.trim_end_matches('\n').len());
+    }
     let first = runs.iter().position(|run| !is_empty(run)).unwrap_or(0);
     let line = runs[..first].iter().rposition(|run| run.text.ends_with('\n'));
     runs.drain(..line.map_or(0, |at| at + 1));

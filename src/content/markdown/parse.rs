@@ -6,7 +6,7 @@ use std::ops::Range;
 use pulldown_cmark::{Alignment, CodeBlockKind, Event, LinkType, Tag, TagEnd};
 
 use super::inline::Inline;
-use super::source::{parser, prepared, visible};
+use super::source::{guarded, parser, prepared, visible};
 use crate::content::Run;
 use crate::content::characters::is_formatting;
 
@@ -63,8 +63,20 @@ impl Node {
 
 pub(super) fn nodes(source: &str) -> Vec<Node> {
     let source = prepared(source);
-    let mut reader = Reader { source: &source, ..Reader::default() };
-    let mut events = parser(&source).into_offset_iter();
+    guarded(|| read(&source)).unwrap_or_else(|| literal(&source))
+}
+
+/// Returns the text as a paragraph without formatting.
+pub(super) fn literal(source: &str) -> Vec<Node> {
+    let mut reader = Reader::default();
+    reader.inline.text(source.trim_start());
+    reader.end_text(0);
+    reader.nodes
+}
+
+fn read(source: &str) -> Vec<Node> {
+    let mut reader = Reader { source, ..Reader::default() };
+    let mut events = parser(source).into_offset_iter();
     let mut used = HashSet::new();
     while let Some((event, range)) = events.next() {
         if let Event::Start(Tag::Link { id, .. } | Tag::Image { id, .. }) = &event {

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use pulldown_cmark::{Event, Tag, TagEnd};
 
-use super::source::{FILLER, parser, prepared};
+use super::source::{FILLER, guarded, parser, prepared};
 
 /// The most delimiters that are closed.
 const OPEN_MAX: usize = 6;
@@ -14,7 +14,7 @@ const LABEL_END: &str = "]()";
 pub(super) fn completed(beginning: &str) -> String {
     let prepared = prepared(beginning);
     let text = without_trailing_markup(&prepared);
-    let block = LastBlock::of(text);
+    let block = guarded(|| LastBlock::of(text)).unwrap_or_default();
     let line = text.rfind('\n').map_or(0, |at| at + 1);
     let completed = if block.end < text.len() {
         text.to_owned()

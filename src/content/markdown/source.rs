@@ -1,5 +1,7 @@
 //! Prepares Markdown for the parser, and cleans the text that the parser returns.
 
+use std::panic::{UnwindSafe, catch_unwind};
+
 use pulldown_cmark::{Options, Parser};
 
 use crate::content::characters::is_punctuation;
@@ -13,12 +15,29 @@ pub(super) fn parser(prepared: &str) -> Parser<'_> {
     Parser::new_ext(prepared, options)
 }
 
-/// Normalizes line endings, and lets `**` and `~~` work between punctuation and a letter.
+/// Runs code that uses the parser. Returns `None` if the parser panics, as it has done on rare input.
+pub(super) fn guarded<T>(parse: impl FnOnce() -> T + UnwindSafe) -> Option<T> {
+    let warn = |_: &_| tracing::warn!("cannot parse a Markdown text; showing it as plain text");
+    catch_unwind(parse).inspect_err(warn).ok()
+}
+
+/// Normalizes line endings and removes control characters and the whitespace of empty lines.
+///
+/// The parser panics if such a line follows a link definition in a list.
+fn cleaned(source: &str) -> String {
+    let source = source.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+    let source = visible(&source);
+    let is_empty = |line: &str| line.trim_start_matches([' ', '\t', '>']).is_empty();
+    let lines = source.split('\n').map(|line| if is_empty(line) { line.trim_end() } else { line });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Cleans the text, and lets `**` and `~~` work between punctuation and a letter.
 ///
 /// CommonMark requires a space there, which Chinese, Japanese and Korean text does not have:
 /// `**注意：**这是`. A [`FILLER`] on the side of the punctuation lifts that requirement.
 pub(super) fn prepared(source: &str) -> String {
-    let source = source.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+    let source = cleaned(source);
     let is_sign = |c: char| c != '\\' && (c.is_ascii_punctuation() || is_punctuation(c));
     let (mut prepared, mut rest) = (String::with_capacity(source.len()), source.as_str());
     while let Some(at) = rest.find(['*', '~']) {

@@ -29,6 +29,9 @@ fn text(cell: &[Run]) -> String {
 
 /// Returns the number of columns that a monospace font needs for `text`.
 fn width(text: &str) -> usize {
+    if text.is_ascii() {
+        return text.len();
+    }
     let is_wide = |c: char| {
         let width = CodePointMapData::<EastAsianWidth>::new().get(c);
         c == '\u{fe0f}' || width == EastAsianWidth::Wide || width == EastAsianWidth::Fullwidth

@@ -80,6 +80,10 @@ impl Discord {
                 body[part] = json!([]);
             }
         }
+        if body["embeds"].get(0).is_some() && body.get("flags").is_none() {
+            // The old message may have been Markdown, whose flag hides all embeds.
+            body["flags"] = 0.into();
+        }
         let file = content.media.as_ref().and_then(Media::bytes).map(|_| json!({ "id": 0 }));
         body["attachments"] = file.into_iter().collect();
         self.call(Method::PATCH, path, route, payload(&body, content), PATIENCE).await

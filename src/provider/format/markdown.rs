@@ -7,7 +7,7 @@ use crate::content::Run;
 /// Replaces backticks that would end a code block.
 const BACKTICK: &str = "\u{2cb}";
 
-/// If `breaks_urls`, a URL that is not a link is broken up, so that Discord shows no preview of it.
+/// If `breaks_urls`, a URL that is not a link gets a similar character for a slash, so that Discord shows no preview of it.
 #[cfg(feature = "discord")]
 pub(super) fn discord(runs: &[Run], breaks_urls: bool) -> Vec<Run> {
     let mut shown = Vec::with_capacity(runs.len());
@@ -22,7 +22,7 @@ pub(super) fn discord(runs: &[Run], breaks_urls: bool) -> Vec<Run> {
             let code = run.text.replace("```", &BACKTICK.repeat(3));
             shown.push(Run::by_hand(format!("```{language}\n{code}\n```")));
         } else if breaks_urls && !run.code && run.link.is_none() && run.text.contains("://") {
-            shown.push(run.with(run.text.replace("://", ":\u{2060}//")));
+            shown.push(run.with(run.text.replace("://", ":\u{2215}/")));
         } else {
             shown.push(run);
         }

@@ -1,0 +1,8 @@
+//! Assistants: streamed answers, Markdown, bursts of messages and the chat page.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue fails")]
+
+#[path = "assistant/markdown.rs"]
+mod markdown;
+#[path = "assistant/markdown_platforms.rs"]
+mod markdown_platforms;
