@@ -403,7 +403,19 @@ impl Message {
             extra: serde_json::Value::Null,
         }
     }
+
+    /// Creates the message with which a provider reports a press of the platform's stop button.
+    ///
+    /// Deliver it like any other message, with a unique `id`. In a group chat, `chat` must include
+    /// the participant. The message stops the chat's running answer, and no hook or handler
+    /// receives it.
+    pub fn stop(id: impl Into<String>, chat: ChatKey) -> Self {
+        Self { kind: KIND_STOP.to_owned(), ..Self::text(id, chat, "") }
+    }
 }
+
+/// The kind of [`Message::stop`]. It is journaled only at protocol version 11.
+pub(crate) const KIND_STOP: &str = "botmesh.stop";
 
 /// A table in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -15,6 +15,7 @@ use super::conversation::flow_id::{Entering, FlowId, State};
 use super::error::{BoxError, EnterError, ReplyError};
 use super::handle::{BotHandle, PostError};
 use super::people::history::PastMessage;
+use super::people::history_entry::HistoryEntry;
 use super::services::Services;
 use super::turn::scope::Scope;
 use super::turn::stream::Streaming;
@@ -33,6 +34,8 @@ pub struct Ctx {
     // As the hooks leave it.
     message: Arc<Message>,
     changed: bool,
+    /// The gathered messages and their joined text, if there are several.
+    batch: Option<Box<(Vec<Message>, String)>>,
     services: Arc<Services>,
     sends: u32,
     posts: u32,
@@ -48,7 +51,16 @@ impl fmt::Debug for Ctx {
 impl Ctx {
     pub(crate) fn new(scope: Arc<Scope>, services: Arc<Services>) -> Self {
         let message = Arc::new(scope.message().clone());
-        Self { scope, message, changed: false, services, sends: 0, posts: 0, entering: None }
+        Self {
+            scope,
+            message,
+            changed: false,
+            batch: None,
+            services,
+            sends: 0,
+            posts: 0,
+            entering: None,
+        }
     }
 
     /// The message as the hooks left it.
@@ -81,9 +93,41 @@ impl Ctx {
         self.entering.take()
     }
 
-    /// Returns the message's text.
+    pub(crate) fn is_entering(&self) -> bool {
+        self.entering.is_some()
+    }
+
+    pub(crate) fn set_batch(&mut self, messages: Vec<Message>) {
+        let Some(newest) = messages.last() else { return };
+        self.message = Arc::new(newest.clone());
+        let texts = messages.iter().map(|one| one.text.as_str()).filter(|text| !text.is_empty());
+        let text = texts.collect::<Vec<_>>().join("\n");
+        self.batch = Some(Box::new((messages, text)));
+    }
+
+    /// Returns the message's text. The texts of [gathered](crate::Route::gather) messages are
+    /// joined with line breaks.
     pub fn text(&self) -> &str {
-        &self.message.text
+        self.batch.as_ref().map_or(&self.message.text, |batch| &batch.1)
+    }
+
+    /// Returns the messages that this handler answers, oldest first, including any changes made by
+    /// hooks. There is exactly one unless the route [gathers](crate::Route::gather) messages.
+    pub fn messages(&self) -> &[Message] {
+        match &self.batch {
+            Some(batch) => &batch.0,
+            None => std::slice::from_ref(&*self.message),
+        }
+    }
+
+    /// Returns `true` if the user has stopped this turn, with a stop button or with a
+    /// [stop word](crate::Route::stop_on).
+    ///
+    /// A stop ends only streamed answers. The handler keeps running, and a
+    /// [recorded call](Self::once) is never interrupted, so check this method before you start
+    /// further work. The turn remains stopped if it is retried.
+    pub async fn is_stopped(&self) -> bool {
+        self.scope.is_stopped().await
     }
 
     /// Returns the user's language as a BCP 47 tag, if the platform reports it.
@@ -95,7 +139,11 @@ impl Ctx {
     /// Replaces the text seen by later hooks and by the handler or conversation. For example, a
     /// hook can substitute the transcript of a voice message.
     pub fn set_text(&mut self, text: impl Into<String>) {
-        self.change().text = text.into();
+        let text = text.into();
+        if let Some(batch) = &mut self.batch {
+            batch.1.clone_from(&text);
+        }
+        self.change().text = text;
     }
 
     /// Replaces the language seen by later hooks and by the handler or conversation.
@@ -110,10 +158,11 @@ impl Ctx {
 
     /// Returns the text after the command name, with surrounding whitespace trimmed.
     pub fn args(&self) -> &str {
-        self.text().split_once(char::is_whitespace).map_or("", |(_, args)| args.trim())
+        self.message.text.split_once(char::is_whitespace).map_or("", |(_, args)| args.trim())
     }
 
-    /// Returns the incoming message, including any changes made by hooks.
+    /// Returns the incoming message, including any changes made by hooks. If several
+    /// [messages](Self::messages) were gathered, this is the newest one.
     pub fn message(&self) -> &Message {
         &self.message
     }
@@ -168,7 +217,8 @@ impl Ctx {
         self.scope.send(id, content).await
     }
 
-    /// Downloads the message's attachment from the platform.
+    /// Downloads the message's attachment from the platform. If several messages were gathered,
+    /// this is the newest attachment; use [`Ctx::media_of`] for the others.
     ///
     /// # Errors
     ///
@@ -176,7 +226,14 @@ impl Ctx {
     /// as soon as the download exceeds `bytes_max` bytes.
     #[doc(alias("download", "attachment"))]
     pub async fn media(&self, bytes_max: u64) -> Result<Bytes, FileError> {
-        match self.message.received() {
+        let has_file = |message: &&Message| matches!(message.received(), Received::File(_));
+        let newest = self.messages().iter().rfind(has_file).ok_or(FileError::NoFile)?;
+        self.media_of(newest, bytes_max).await
+    }
+
+    /// Downloads the attachment of one of [`Ctx::messages`]. See [`Ctx::media`] for the errors.
+    pub async fn media_of(&self, message: &Message, bytes_max: u64) -> Result<Bytes, FileError> {
+        match message.received() {
             Received::File(file) => self.services.load_file(self.chat(), &file, bytes_max).await,
             _ => Err(FileError::NoFile),
         }
@@ -300,10 +357,27 @@ impl Ctx {
         SharedState::new(self.scope.clone(), name).recorded_by(self.scope.handler_run())
     }
 
-    /// Returns the chat's recent messages, oldest first, excluding the current one. The list is
-    /// empty unless [`keep_history`](super::builder::BotBuilder::keep_history) is set.
+    /// Returns the chat's recent messages, oldest first. The list is empty unless
+    /// [`keep_history`](super::builder::BotBuilder::keep_history) is set.
+    ///
+    /// The list covers finished turns only, so it is the same if the handler is retried. It has
+    /// neither the current [messages](Self::messages) nor the replies and entries of this turn.
     pub async fn history(&self) -> Result<Vec<PastMessage>, PeopleError> {
-        self.handle().history(self.chat()).await
+        self.scope.history().await
+    }
+
+    /// Adds an entry, such as a tool call or its result, to the chat's history.
+    ///
+    /// The entry is stored when the turn ends, in order with the turn's replies. A retry does not
+    /// duplicate it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`keep_history`](super::builder::BotBuilder::keep_history) is not set, if the entry
+    /// exceeds 64 KiB, or if the store does not support
+    /// [`Feature::Version11`](crate::store::Feature::Version11).
+    pub fn add_to_history(&self, entry: HistoryEntry) -> Result<(), PeopleError> {
+        self.scope.add_entry(self.scope.handler_run().owner, entry, false)
     }
 
     /// Hands the chat off to a human, starting with the next message. See

@@ -161,6 +161,7 @@ pub use options::{Durability, OnUnknown, ProviderSession};
 pub use outreach::broadcast::{Broadcast, Progress};
 pub use people::access::Access;
 pub use people::history::{PastMessage, Speaker};
+pub use people::history_entry::HistoryEntry;
 pub use route::{Predicate, Route};
 pub use schedule::{Job, JobHandler, Missed, Tick};
 pub use services::backlog::ReplyBacklog;

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use regex::Regex;
 
-use super::command::without_bot_name;
+use super::command::{is_typed, without_bot_name};
+use super::delivery::record::OWN_KINDS;
 use super::handler::AnyHandler;
 use crate::content::{Kind, Received, Word, word};
 use crate::types::Message;
@@ -70,6 +71,39 @@ pub enum Route {
     /// Matches the inner route, and limits how long its handler may run. See
     /// [`Route::step_timeout`].
     StepTimeout(Box<Route>, Duration),
+    /// Matches the inner route, and handles consecutive messages together. See [`Route::gather`].
+    Gather(Box<Route>, Duration),
+    /// Matches the inner route, and lets this word stop its answer. See [`Route::stop_on`].
+    StopOn(Box<Route>, String),
+}
+
+/// The longest quiet period of [`Route::gather`].
+const GATHER_MAX: Duration = Duration::from_secs(60);
+
+/// The settings that are wrapped around a route's pattern.
+#[derive(Default)]
+pub(crate) struct RouteOptions {
+    pub(crate) step_timeout: Option<Duration>,
+    gather: Option<Duration>,
+    stop_words: Vec<String>,
+}
+
+impl RouteOptions {
+    /// Returns the reason if the settings for gathering or stopping are invalid.
+    pub(crate) fn fault(&self) -> Option<String> {
+        if let Some(quiet) = self.gather.filter(|quiet| *quiet > GATHER_MAX) {
+            return Some(format!("gather waits for {quiet:?}; use at most {GATHER_MAX:?}"));
+        }
+        let is_blank = self.stop_words.iter().any(|word| word.trim().is_empty());
+        is_blank.then(|| "a stop word is empty; pass a word to stop_on".to_owned())
+    }
+}
+
+/// Returns `true` if the user typed one of `words`.
+pub(crate) fn is_stop_word(words: Option<&[String]>, message: &Message) -> bool {
+    words.is_some_and(|words| words.iter().any(|word| is_typed(word, &message.text)))
+        && !message.kind.starts_with(OWN_KINDS)
+        && message.received() == Received::Text
 }
 
 /// A message predicate, created by [`Route::when`]. A predicate equals only its own clones.
@@ -152,15 +186,62 @@ impl Route {
         Self::StepTimeout(Box::new(self), timeout)
     }
 
-    /// Separates the pattern from the step timeout. The other private methods expect such a pattern.
-    pub(crate) fn split(self) -> (Self, Option<Duration>) {
+    /// Handles messages that arrive close together, or while the handler is running, in one run of
+    /// the handler. [`Ctx::messages`](crate::Ctx::messages) returns them.
+    ///
+    /// The handler starts when the user has sent nothing for `quiet`, which is at most a minute. It
+    /// starts earlier if the next message is not for this route, after ten times `quiet`, or when the
+    /// batch has 50 messages or 256 KiB. With a zero duration, only messages that are already waiting
+    /// are gathered. Gathering requires durability.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use botmesh::{Bot, Route};
+    /// let route = Route::Any.gather(Duration::from_millis(800)).stop_on("stop");
+    /// let bot = Bot::builder().on(route, async |ctx| {
+    ///     let count = ctx.messages().len();
+    ///     Ok(ctx.reply(format!("You sent {count} messages.")).await?)
+    /// });
+    /// ```
+    #[doc(alias("debounce", "batch"))]
+    #[must_use]
+    pub fn gather(self, quiet: Duration) -> Self {
+        Self::Gather(Box::new(self), quiet)
+    }
+
+    /// Lets the user stop a streamed answer by sending `word`, which is compared as in
+    /// [`Route::Text`]. Call this method again to add more words.
+    ///
+    /// The word stops this route's handler and the steps of all flows; see
+    /// [`Ctx::is_stopped`](crate::Ctx::is_stopped). This route's handler never receives the word.
+    /// A platform's stop button works without this method. Stopping requires durability.
+    #[doc(alias("cancel", "interrupt", "abort"))]
+    #[must_use]
+    pub fn stop_on(self, word: impl Into<String>) -> Self {
+        Self::StopOn(Box::new(self), word.into())
+    }
+
+    /// Separates the pattern from its settings. The other private methods expect such a pattern.
+    pub(crate) fn split(self) -> (Self, RouteOptions) {
         match self {
-            Self::StepTimeout(route, timeout) => (route.split().0, Some(timeout)),
-            Self::Anywhere(route) => {
-                let (route, timeout) = route.split();
-                (route.anywhere(), timeout)
+            Self::StepTimeout(route, timeout) => {
+                let (route, options) = route.split();
+                (route, RouteOptions { step_timeout: Some(timeout), ..options })
             }
-            route => (route, None),
+            Self::Gather(route, quiet) => {
+                let (route, options) = route.split();
+                (route, RouteOptions { gather: Some(quiet), ..options })
+            }
+            Self::StopOn(route, word) => {
+                let (route, mut options) = route.split();
+                options.stop_words.push(word);
+                (route, options)
+            }
+            Self::Anywhere(route) => {
+                let (route, options) = route.split();
+                (route.anywhere(), options)
+            }
+            route => (route, RouteOptions::default()),
         }
     }
 
@@ -224,6 +305,8 @@ impl Route {
             | Self::Any
             | Self::Anywhere(_)
             | Self::WithPerson
+            | Self::Gather(..)
+            | Self::StopOn(..)
             | Self::StepTimeout(..) => false,
         }
     }
@@ -261,7 +344,9 @@ impl fmt::Display for Route {
             Self::When(_) => write!(f, "a custom predicate"),
             Self::WithPerson => write!(f, "a chat handed off to a human"),
             Self::Anywhere(route) => write!(f, "{route}, anywhere"),
-            Self::StepTimeout(route, _) => write!(f, "{route}"),
+            Self::StepTimeout(route, _) | Self::Gather(route, _) | Self::StopOn(route, _) => {
+                write!(f, "{route}")
+            }
         }
     }
 }
@@ -283,11 +368,25 @@ pub(crate) struct Routed {
     pub(crate) route: Route,
     pub(crate) handler: Box<dyn AnyHandler>,
     pub(crate) step_timeout: Option<Duration>,
+    pub(crate) gather: Option<Duration>,
+    pub(crate) stop_words: Option<Arc<[String]>>,
     regex: Option<Regex>,
     words: Vec<Word>,
 }
 
 impl Routed {
+    pub(crate) fn is_stop_word(&self, message: &Message) -> bool {
+        is_stop_word(self.stop_words.as_deref(), message)
+    }
+
+    pub(crate) fn is_command(&self) -> bool {
+        matches!(self.route.plain(), Route::Command(_))
+    }
+
+    pub(crate) fn is_handoff(&self) -> bool {
+        self.route == Route::WithPerson
+    }
+
     /// Returns `true` if the route selects a button by its id.
     pub(crate) fn names_choice(&self) -> bool {
         matches!(self.route.plain(), Route::Choice(_))
@@ -303,37 +402,48 @@ impl Routed {
 
 /// A bot's routes.
 #[derive(Default)]
-pub(crate) struct Routes(Vec<Routed>);
+pub(crate) struct Routes {
+    all: Vec<Routed>,
+    /// The stop words of all routes, which apply to flows.
+    pub(crate) stop_words: Option<Arc<[String]>>,
+}
+
+fn shared(words: Vec<String>) -> Option<Arc<[String]>> {
+    (!words.is_empty()).then(|| words.into())
+}
 
 impl Routes {
     pub(crate) fn new(routes: Vec<(Route, Box<dyn AnyHandler>)>) -> Self {
         let ready = |(route, handler): (Route, Box<dyn AnyHandler>)| {
-            let (route, step_timeout) = route.split();
+            let (route, RouteOptions { step_timeout, gather, stop_words }) = route.split();
             let regex = match route.plain() {
                 // `BotBuilder::build` refuses one that is none.
                 Route::Regex(pattern) => Regex::new(pattern).ok(),
                 _ => None,
             };
             let words = route.simple_words();
-            Routed { route, handler, step_timeout, regex, words }
+            let stop_words = shared(stop_words);
+            Routed { route, handler, step_timeout, gather, stop_words, regex, words }
         };
-        Self(routes.into_iter().map(ready).collect())
+        let all: Vec<Routed> = routes.into_iter().map(ready).collect();
+        let words = all.iter().filter_map(|one| one.stop_words.as_deref()).flatten().cloned();
+        Self { stop_words: shared(words.collect()), all }
     }
 
     /// Whether it matters if somebody has written before.
     pub(crate) fn ask_for_first_contact(&self) -> bool {
-        self.0.iter().any(|one| *one.route.plain() == Route::FirstContact)
+        self.all.iter().any(|one| *one.route.plain() == Route::FirstContact)
     }
 
     /// Whose handler gets what is said to a person.
     pub(crate) fn with_person(&self) -> Option<&Routed> {
-        self.0.iter().find(|one| one.route == Route::WithPerson)
+        self.all.iter().find(|one| one.route == Route::WithPerson)
     }
 
     /// Whose handler gets this message.
     pub(crate) fn find(&self, message: &Message, is_first: bool) -> Option<&Routed> {
         self.among(|_| true, message, is_first)
-            .or_else(|| self.0.iter().find(|one| *one.route.plain() == Route::Any))
+            .or_else(|| self.all.iter().find(|one| *one.route.plain() == Route::Any))
     }
 
     /// Whose handler gets a message inside of a conversation.
@@ -347,7 +457,7 @@ impl Routes {
         message: &Message,
         is_first: bool,
     ) -> Option<&Routed> {
-        let all = || self.0.iter().filter(|one| counts(&one.route));
+        let all = || self.all.iter().filter(|one| counts(&one.route));
         let plain = without_bot_name(&message.text);
         let is_exact =
             |one: &&Routed| one.route.is_exact(&message.text) || one.route.is_exact(&plain);

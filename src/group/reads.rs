@@ -187,6 +187,15 @@ pub enum Query {
         /// How many at most.
         limit: usize,
     },
+    /// The journaled messages that follow a ticket in a queue. Requires protocol version 11.
+    Waiting {
+        /// The queue.
+        queue: QueueKey,
+        /// The last ticket that the caller knows.
+        after: TicketId,
+        /// How many at most.
+        limit: usize,
+    },
 }
 
 /// A type that is the result of some kind of [`Query`].
@@ -234,6 +243,8 @@ results! {
     WaitsIn(Option<QueueKey>),
     /// Of [`Query::Unsent`].
     Unsent(Option<UnsentReplies>),
+    /// Of [`Query::Waiting`].
+    Waiting(Vec<(TicketId, JournalRecord)>),
 }
 
 impl Query {
@@ -260,6 +271,9 @@ impl Query {
                 let unsent = machine.fetch_unsent(prefix, chat, *sender, *after, *limit);
                 return unsent.map(QueryResult::Unsent);
             }
+            Self::Waiting { queue, after, limit } => {
+                QueryResult::Waiting(machine.waiting(queue, *after, *limit))
+            }
             Self::DeadLetters(prefix) => QueryResult::DeadLetters(machine.dead_letters(prefix)),
             Self::Task(prefix, id) => QueryResult::Task(machine.task(prefix, id)),
             Self::WaitsIn(prefix, ticket) => {
@@ -277,6 +291,7 @@ impl Query {
             }
             Self::Outbox { prefix, chat, .. } => Some(Topic::Replies(prefix.clone(), chat.clone())),
             Self::Task(prefix, id) => Some(Topic::Task(prefix.clone(), id.clone())),
+            Self::Waiting { queue, .. } => Some(Topic::Queue(queue.clone())),
             // A queue's topic is raised by grants, not when the last ticket ends.
             Self::Holder(_)
             | Self::Rows { .. }

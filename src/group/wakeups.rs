@@ -20,7 +20,7 @@ use crate::watch;
 pub enum Topic {
     /// A ticket was granted or ended.
     Ticket(Prefix, TicketId),
-    /// A queue has a new holder.
+    /// A queue has a new holder, or a new ticket behind its holder.
     Queue(QueueKey),
     /// A session ended.
     Session(Incarnation),
@@ -207,11 +207,11 @@ fn topics_of(effect: &Effect) -> [Option<Topic>; 2] {
         Effect::Replied { prefix, chat } => {
             [Some(Topic::Replies(prefix.clone(), chat.clone())), None]
         }
+        Effect::CalledBack { queue, .. } => [Some(Topic::Queue(queue.clone())), None],
         Effect::RowChanged(row) => [Some(Topic::Row(row.clone())), None],
         Effect::TaskChanged { prefix, id } => [Some(Topic::Task(prefix.clone(), id.clone())), None],
         Effect::SessionArmed { .. }
         | Effect::Revoked { .. }
-        | Effect::CalledBack { .. }
         | Effect::OutboxAdopted { .. }
         | Effect::OutboxReady { .. }
         | Effect::DeadLettered { .. }

@@ -232,6 +232,16 @@ pub enum Op {
         /// The message's ticket.
         ticket: TicketId,
     },
+    /// Changes a journaled message in the holder's own queue. It is rejected after the holder's release.
+    Amend {
+        /// The bot.
+        prefix: Prefix,
+        /// The ticket of the holder, or of a message that waits behind it.
+        ticket: TicketId,
+        /// The new body. `None` removes a waiting message and ends its ticket.
+        #[serde(with = "serde_bytes")]
+        body: Option<Vec<u8>>,
+    },
 }
 
 /// A reply to add to a chat's outbox.

@@ -162,6 +162,11 @@ impl Machine {
                 let prefix = self.prefix_id(prefix).expect("the draft found its ticket");
                 self.give_up(TicketKey { prefix, ticket: *ticket }, effects);
             }
+            Op::Amend { prefix, ticket, body } => {
+                let prefix_id = self.prefix_id(prefix).expect("the draft found its ticket");
+                let key = TicketKey { prefix: prefix_id, ticket: *ticket };
+                self.amend(prefix, key, body.as_deref(), effects);
+            }
         }
         Revision(0)
     }
@@ -229,6 +234,7 @@ impl<'a> Draft<'a> {
             Op::GiveUp { prefix, ticket } => {
                 self.unhandled(prefix, *ticket).map(|key| self.note_release(key, true))
             }
+            Op::Amend { prefix, ticket, body } => self.amend(prefix, *ticket, body.as_deref()),
             Op::Home { prefix, channel, lead } => {
                 check_key(channel)?;
                 check_key(lead.as_deref().unwrap_or_default())?;
@@ -334,6 +340,32 @@ impl<'a> Draft<'a> {
             return Err(self.fenced(Some(key), prefix));
         }
         Ok(key)
+    }
+
+    /// The holder can amend the messages of its own queue, and remove those that wait.
+    fn amend(
+        &mut self,
+        prefix: &Prefix,
+        ticket: TicketId,
+        body: Option<&[u8]>,
+    ) -> Result<(), Rejection> {
+        let key = self.ticket_key(prefix, ticket);
+        let is_allowed = |(key, holder): &(TicketKey, TicketKey)| {
+            self.machine.tables.journal.contains(key)
+                && self.machine.live_ticket(*key).queue == self.machine.live_ticket(*holder).queue
+                && self.acknowledged != Some(*key)
+                && !self.released.contains(key)
+                && !self.released.contains(holder)
+                && (body.is_some() || key != holder)
+        };
+        let Some((key, _)) = key.zip(self.acting.holder).filter(is_allowed) else {
+            return Err(self.fenced(key, prefix));
+        };
+        match body {
+            Some(body) => check_value(body)?,
+            None => self.note_release(key, true),
+        }
+        Ok(())
     }
 
     /// A release in a commit is the holder's: of its own ticket, or of another of its session.

@@ -72,6 +72,7 @@ impl Op {
             Self::Keep { .. } | Self::Home { .. } => 2,
             Self::Begin { .. } => 6,
             Self::Reassign { .. } | Self::GiveUp { .. } => 7,
+            Self::Amend { .. } => super::levels::LEVEL_11,
         }
     }
 }

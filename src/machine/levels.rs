@@ -17,7 +17,7 @@ pub const LEVEL_LOWEST: u32 = 1;
 /// | 8 | replies in doubt are recorded; table 25 |
 /// | 9 | sent replies and their ids are archived; a restore sets a floor for all counters; tables 26 to 28 |
 /// | 10 | `SessionKind::DeclaredReplica`, `DeclareProgram`, `FireDeadlines`; `Rekey` moves deadlines; the rules in `calls`; tables 29 and 30 |
-/// | 11 | `SetTakeover`, `TakeOver`; table 31; gathered messages, stops and structured history in a bot's rows and journal |
+/// | 11 | `SetTakeover`, `TakeOver`, `Op::Amend`; table 31; gathered messages, stops and structured history in a bot's rows and journal |
 pub const LEVEL: u32 = 11;
 
 /// From this level on, a session that has much ends in slices.

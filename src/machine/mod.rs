@@ -22,6 +22,7 @@
 //! | `takeovers` | sessions that end when their permit has ended |
 //! | `session_reaper` | the end of a session that holds much, in slices |
 //! | `interruptions` | messages that were being handled when a process ended |
+//! | `waiting` | the messages behind a turn, which its holder can read and amend |
 //! | `unsent` | replies that wait, and which of them may have gone out |
 //! | `archive`, `segment` | sent replies and their ids, packed on disk |
 //! | `rekey` | a chat's key that changes |
@@ -87,6 +88,7 @@ pub(crate) mod tasks;
 mod tests;
 pub(crate) mod unsent;
 pub(crate) mod views;
+pub(crate) mod waiting;
 
 pub use command::{
     Admit, Authority, Batch, ClientId, Command, Expect, IdempotencyKey, Op, Outgoing, Program,

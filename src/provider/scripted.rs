@@ -354,6 +354,17 @@ impl ScriptedUser {
         self
     }
 
+    /// Presses the platform's stop button. See [`Message::stop`].
+    ///
+    /// # Panics
+    ///
+    /// Panics if the bot does not accept the message.
+    pub async fn presses_stop(&self) -> &Self {
+        let id = format!("{}-{}", self.chat.chat, number());
+        self.deliver(Message::stop(id, self.chat.clone())).await;
+        self
+    }
+
     /// Selects the button or list row with this title in the last reply received.
     ///
     /// # Panics

@@ -94,6 +94,23 @@ macro_rules! pass_on {
                 let $this = self;
                 $inner.journal(ticket).await
             }
+            async fn waiting_messages(
+                &self,
+                chat: &ChatKey,
+                after: TicketId,
+                limit: usize,
+            ) -> Result<Vec<(TicketId, JournalRecord)>, StoreError> {
+                let $this = self;
+                $inner.waiting_messages(chat, after, limit).await
+            }
+            async fn wait_for_message(
+                &self,
+                chat: &ChatKey,
+                after: TicketId,
+            ) -> Result<(), StoreError> {
+                let $this = self;
+                $inner.wait_for_message(chat, after).await
+            }
             async fn outbox(
                 &self,
                 chat: &str,

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::errors::{check_rekey, check_sizes, failed, refused, took_effect};
 use super::{
     Authority, Claim, CommitError, Consistency, Feature, FencedLock, Op, RekeyError, Store,
-    StoreError, Taken, files,
+    StoreError, Taken, files, waiting,
 };
 use crate::clock::BootInstant;
 use crate::coordinator::error::LostReason;
@@ -84,6 +84,14 @@ impl GroupStore {
         }
         let current = self.group.namespace_level(&self.prefix);
         self.namespace_level.fetch_max(current, Ordering::Relaxed).max(current) >= level
+    }
+
+    /// Returns a chat's queue, unless an older node would end the connection over a query for it.
+    fn readable_queue(&self, chat: &ChatKey) -> Result<QueueKey, StoreError> {
+        if !self.has_namespace_level(LEVEL_11) {
+            return Err(StoreError::Unsupported { what: waiting::WHAT });
+        }
+        Ok(QueueKey { kind: QueueKind::Turn, prefix: self.prefix.clone(), name: chat.canonical() })
     }
 
     fn key(&self, row: RowKey) -> Key {
@@ -173,10 +181,14 @@ impl GroupStore {
     fn step(&self, op: Op) -> Step {
         let prefix = self.prefix.clone();
         match op {
-            Op::Put { row, value, expect, ttl_ms } => {
-                Step::Put { row: self.key(row), value, expect, ttl_ms }
-            }
-            Op::Delete { row, expect } => Step::Delete { row: self.key(row), expect },
+            Op::Put { row, value, expect, ttl_ms } => match waiting::amended(&row) {
+                Some(ticket) => Step::Amend { prefix, ticket, body: Some(value) },
+                None => Step::Put { row: self.key(row), value, expect, ttl_ms },
+            },
+            Op::Delete { row, expect } => match waiting::amended(&row) {
+                Some(ticket) => Step::Amend { prefix, ticket, body: None },
+                None => Step::Delete { row: self.key(row), expect },
+            },
             Op::Acknowledge(ticket) => Step::Acknowledge { prefix, ticket },
             Op::Send { chat, send } => Step::Send { prefix, chat, send },
             Op::Release(ticket) => Step::Release { prefix, ticket },
@@ -342,6 +354,23 @@ impl Store for GroupStore {
     async fn journal(&self, ticket: TicketId) -> Result<Option<JournalRecord>, StoreError> {
         let query = || Query::Journal(self.prefix.clone(), ticket);
         self.look_up(|machine| machine.journal(&self.prefix, ticket), query).await
+    }
+
+    async fn waiting_messages(
+        &self,
+        chat: &ChatKey,
+        after: TicketId,
+        limit: usize,
+    ) -> Result<Vec<(TicketId, JournalRecord)>, StoreError> {
+        let queue = self.readable_queue(chat)?;
+        let query = || Query::Waiting { queue: queue.clone(), after, limit };
+        self.look_up(|machine| machine.waiting(&queue, after, limit), query).await
+    }
+
+    async fn wait_for_message(&self, chat: &ChatKey, after: TicketId) -> Result<(), StoreError> {
+        let query = Query::Waiting { queue: self.readable_queue(chat)?, after, limit: 1 };
+        wait_for_change(&*self.group, query, QueryResult::Waiting(Vec::new())).await;
+        Ok(())
     }
 
     async fn outbox(

@@ -22,6 +22,7 @@ mod group;
 mod memory;
 pub(crate) mod row_cursor;
 pub(crate) mod row_kinds;
+mod waiting;
 
 use std::time::Duration;
 
@@ -386,6 +387,22 @@ pub trait Store: Send + Sync + 'static {
 
     /// Reads an unacknowledged message from this node's copy of the journal.
     async fn journal(&self, ticket: TicketId) -> Result<Option<JournalRecord>, StoreError>;
+
+    /// Returns up to `limit` journaled messages that follow the ticket `after` in a chat's queue,
+    /// from this node's copy. Requires [`Feature::Version11`]. The default returns `Unsupported`.
+    async fn waiting_messages(
+        &self,
+        _chat: &ChatKey,
+        _after: TicketId,
+        _limit: usize,
+    ) -> Result<Vec<(TicketId, JournalRecord)>, StoreError> {
+        Err(StoreError::Unsupported { what: waiting::WHAT })
+    }
+
+    /// Waits until [`Store::waiting_messages`] has a message. The default returns `Unsupported`.
+    async fn wait_for_message(&self, _chat: &ChatKey, _after: TicketId) -> Result<(), StoreError> {
+        Err(StoreError::Unsupported { what: waiting::WHAT })
+    }
 
     /// Returns up to `limit` entries that follow entry number `after`, in order, from this node's
     /// copy of a chat's outbox.

@@ -117,6 +117,8 @@ row_kinds! {
     BROADCAST_EDITS = ("broadcast_edits", "botmesh.broadcast-edited/", Owner::Bot);
     /// The earliest time of the next attempt at a message or job. It names no chat, and expires at that time.
     RETRY_DELAYS = ("retry_delays", "botmesh.retry/", Owner::Bot);
+    /// Never stored: a write to this key changes a journaled message. See `store/waiting.rs`.
+    AMENDMENTS = ("amendments", "botmesh.amend/", Owner::Bot);
     CALL_SALT = ("call_salt", SALT_ROW, Owner::Bot);
     JOB_CALLS = ("job_calls", "botmesh.job-calls/", Owner::Bot);
     SHARED_STATE = ("shared", "botmesh.shared/", Owner::Bot);

@@ -49,6 +49,12 @@ pub enum PeopleError {
          Durability::On"
     )]
     NotDurable,
+    /// An entry cannot be stored in the history.
+    #[error("invalid history entry: {why}")]
+    HistoryEntry {
+        /// The cause and the fix.
+        why: String,
+    },
     /// The write to the store failed, or its outcome is unknown.
     #[error(transparent)]
     Commit(#[from] CommitError),

@@ -81,14 +81,14 @@ impl BotBuilder {
     pub(super) fn check_routes(&self, faults: &mut Vec<Fault>) {
         let mut seen = HashSet::new();
         for (route, _) in &self.routes {
-            let (route, step_timeout) = route.clone().split();
-            if step_timeout == Some(Duration::ZERO) {
+            let (route, options) = route.clone().split();
+            if options.step_timeout == Some(Duration::ZERO) {
                 faults.push(Fault::Route { route: route.to_string(), why: ZERO_TIMEOUT.into() });
             }
             if !seen.insert(route.clone()) {
                 faults.push(Fault::RouteTwice { route: route.to_string() });
             }
-            if let Some(why) = route.fault() {
+            if let Some(why) = route.fault().or_else(|| options.fault()) {
                 faults.push(Fault::Route { route: route.to_string(), why });
             }
         }

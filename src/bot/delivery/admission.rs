@@ -27,7 +27,7 @@ use crate::store::row_kinds::{CURSORS, PROVIDER_ROWS};
 use crate::store::{
     Authority, BlobId, CommitError, Consistency, Expect, Op, RekeyError, RowKey, Table, Taken,
 };
-use crate::types::{ChatKey, Message, TicketId, VALUE_BYTES_MAX};
+use crate::types::{ChatKey, KIND_STOP, Message, TicketId, VALUE_BYTES_MAX};
 
 /// Messages of one admission.
 const BATCH_MESSAGES_MAX: usize = 512;
@@ -54,13 +54,15 @@ pub(crate) struct BotInbox {
 impl Inbox for BotInbox {
     async fn deliver(&self, mut messages: Vec<Message>) -> Result<Vec<Delivered>, DeliverError> {
         self.services.calendar.stamp(&mut messages);
+        let ignored = self.remove_unusable_stops(&mut messages);
         let admits = self.check(&messages)?;
         let lead = self.lead()?;
-        match lead {
+        let delivered = match lead {
             _ if !self.services.durable => self.deliver_in_memory(messages).await,
             Some(lead) => self.admit_under(&lead, admits, None).await,
             None => self.admit(admits).await,
-        }
+        };
+        Ok(with_ignored(delivered?, &ignored))
     }
 
     async fn deliver_past(
@@ -70,11 +72,13 @@ impl Inbox for BotInbox {
         cursor: Vec<u8>,
     ) -> Result<Vec<Delivered>, DeliverError> {
         self.services.calendar.stamp(&mut messages);
+        let ignored = self.remove_unusable_stops(&mut messages);
         let admits = self.check(&messages)?;
         let lead = self.lead()?;
         let row = cursor_of(provider);
         if let Some(lead) = lead.filter(|_| self.services.durable) {
-            return self.admit_under(&lead, admits, Some((row, cursor))).await;
+            let delivered = self.admit_under(&lead, admits, Some((row, cursor))).await?;
+            return Ok(with_ignored(delivered, &ignored));
         }
         let delivered = match self.services.durable {
             true => self.admit(admits).await?,
@@ -84,7 +88,7 @@ impl Inbox for BotInbox {
         let put = Op::Put { row, value: cursor, expect: Expect::Any, ttl_ms: None };
         let written = self.services.store.commit(Authority::Nobody, vec![put]).await;
         written.map_err(|error| unavailable(error.to_string()))?;
-        Ok(delivered)
+        Ok(with_ignored(delivered, &ignored))
     }
 
     async fn cursor(&self, provider: &str) -> Result<Option<Vec<u8>>, DeliverError> {
@@ -216,7 +220,25 @@ fn kept_by(provider: &str, name: &str) -> RowKey {
     PROVIDER_ROWS.row(format_args!("{provider}:{name}"))
 }
 
+/// Adds the results for the messages that were removed at these positions.
+fn with_ignored(mut delivered: Vec<Delivered>, positions: &[usize]) -> Vec<Delivered> {
+    positions.iter().for_each(|at| delivered.insert(*at, Delivered { duplicate: false }));
+    delivered
+}
+
 impl BotInbox {
+    /// Removes the stops if they cannot work, because an older bot would take one for a user's message.
+    fn remove_unusable_stops(&self, messages: &mut Vec<Message>) -> Vec<usize> {
+        let is_stop = |at: &usize| messages[*at].kind == KIND_STOP;
+        let positions: Vec<usize> = (0..messages.len()).filter(is_stop).collect();
+        if positions.is_empty() || (self.services.durable && self.services.has_version_11()) {
+            return Vec::new();
+        }
+        tracing::warn!("ignoring a stop button, which needs durability and protocol version 11");
+        messages.retain(|message| message.kind != KIND_STOP);
+        positions
+    }
+
     /// The messages as they are journaled, where all are acceptable and the bot takes any.
     fn check(&self, messages: &[Message]) -> Result<Vec<Admit>, DeliverError> {
         if self.services.phase() > Phase::Open {
@@ -228,7 +250,7 @@ impl BotInbox {
             ));
         }
         for message in messages {
-            if message.kind.starts_with(OWN_KINDS) {
+            if message.kind.starts_with(OWN_KINDS) && message.kind != KIND_STOP {
                 let why = format!(
                     "the message kind {:?} is reserved for Botmesh; use another kind",
                     message.kind

@@ -3,6 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | `admission` | takes messages from providers, journals them and takes their tickets |
+//! | `gathered` | a journaled message that carries gathered messages |
 //! | `later` | keeps messages whose chat has no room |
 //! | `record` | a message as it is journaled |
 //! | `files` | pictures and documents that a bot says |
@@ -20,6 +21,7 @@ pub(crate) mod admission;
 mod drafts;
 pub(crate) mod failures;
 pub(crate) mod files;
+pub(crate) mod gathered;
 pub(crate) mod later;
 pub(crate) mod outbox;
 pub(crate) mod preview;

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `access` | who may talk to the bot, and how much |
 //! | `history` | the last messages of a chat |
+//! | `history_entry` | the entries that an author adds to them |
 //! | `chat_rows` | finds a chat's rows of each kind |
 //! | `rekey`, `export`, `forget` | move, export and delete all of them |
 //! | `batch` | writes many rows in limited commits |
@@ -20,6 +21,7 @@ pub(crate) mod chat_rows;
 mod export;
 mod forget;
 pub(crate) mod history;
+pub(crate) mod history_entry;
 pub(crate) mod recipients;
 pub(crate) mod rekey;
 pub(crate) mod reminder_rows;

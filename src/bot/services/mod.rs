@@ -159,7 +159,6 @@ impl Services {
     }
 
     /// Returns `true` if every node and every bot of the namespace supports protocol version 11.
-    #[allow(dead_code)]
     pub(crate) fn has_version_11(&self) -> bool {
         self.store.supports(crate::store::Feature::Version11)
     }

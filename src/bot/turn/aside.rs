@@ -144,6 +144,9 @@ impl TurnRun {
 
     pub(crate) async fn run_handler(&self, routed: &Routed, ctx: &mut Ctx) -> Result<(), End> {
         self.scope.set_step_timeout(routed.step_timeout);
+        self.scope.set_stop_words(&routed.stop_words);
+        self.scope.begin_entries();
+        self.take_gathered(routed, ctx);
         let driven = {
             let mut running = routed.handler.call(ctx);
             let early = self.scope.clone();

@@ -156,6 +156,7 @@ impl TurnRun {
     async fn commit(&self, after: After, held: &mut Held) {
         let turn = self.scope.turn();
         self.store_titles().await;
+        self.scope.consume_stops().await;
         let remembered = match self.remembered().await {
             Ok(remembered) => remembered,
             Err(error) => {
@@ -177,8 +178,10 @@ impl TurnRun {
                 return self.failed(error).await;
             }
         };
-        let Effects { ops, wrote, said } = effects;
+        let Effects { mut ops, wrote, said } = effects;
         let releases = matches!(ops.last(), Some(Op::Release(_) | Op::Keep { .. }));
+        // After the release, so that even a full queue has a free place.
+        ops.extend(self.requeue());
         let sends = ops.iter().any(|op| matches!(op, Op::Send { send, .. } if send.deliver));
         let written = match self.written_surely(ops, releases).await {
             Ok(revisions) => revisions.first().copied(),
@@ -427,7 +430,7 @@ impl TurnRun {
     }
 
     /// Waits, but not past the turn's loss or the bot's end.
-    async fn pause(&self, wait: Duration) {
+    pub(super) async fn pause(&self, wait: Duration) {
         let until = self.runtime.clock.now() + wait;
         tokio::select! {
             biased;

@@ -143,6 +143,7 @@ impl TurnRun {
         self.start_calls(&live.core);
         self.hold_for(&live.flow, &live.core);
         self.scope.set_step_timeout(live.flow.plan.step_timeout);
+        self.scope.set_stop_words(&self.runtime.routes.stop_words);
         let progress = Progress {
             runtime: self.runtime.clone(),
             scope: self.scope.clone(),

@@ -11,6 +11,7 @@ use crate::bot::delivery::record::OWN_KINDS;
 use crate::bot::error::{ConvoError, Result};
 use crate::bot::handle::BotHandle;
 use crate::bot::people::history::PastMessage;
+use crate::bot::people::history_entry::HistoryEntry;
 use crate::types::{Fence, Message};
 
 impl<S> Convo<S> {
@@ -31,8 +32,15 @@ impl<S> Convo<S> {
     /// Returns the chat's recent messages, oldest first, excluding those of the current turn. The
     /// list is empty unless [`keep_history`](crate::BotBuilder::keep_history) is set.
     pub async fn history(&self) -> Result<Vec<PastMessage>> {
-        let (handle, chat) = (self.handle()?, self.chat()?);
-        Ok(handle.history(&chat).await?)
+        Ok(self.turn_scope()?.history().await?)
+    }
+
+    /// Adds an entry to the chat's history. A retry or a replay of the step does not duplicate it.
+    /// See [`Ctx::add_to_history`](crate::Ctx::add_to_history).
+    pub fn add_to_history(&self, entry: HistoryEntry) -> Result {
+        let core = self.core();
+        let owner = core.calls.owner(&core.id, core.step().0);
+        Ok(self.turn_scope()?.add_entry(owner, entry, core.is_replaying())?)
     }
 
     /// Returns the user's latest answer, or the message that started the flow if there is no answer

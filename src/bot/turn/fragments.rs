@@ -31,6 +31,9 @@ pub(super) struct AlbumItem {
 impl TurnRun {
     /// Describes the message if its platform could have sent it as one part of several.
     pub(super) fn possible_fragment(&self, found: &OpenConversation) -> Option<Candidate> {
+        if self.is_requeued() {
+            return None;
+        }
         let message = self.scope.message();
         let in_conversation =
             matches!(found, OpenConversation::Memory(_) | OpenConversation::Stored(_));
@@ -72,7 +75,12 @@ impl TurnRun {
             let is_wanted = match prompt {
                 // A step that accepted an item and asks the same question again collects files.
                 Some(_) => album.prompt == prompt && item.refused_answers == 0,
-                None => album.prompt.is_none() && self.runtime.answers.routes_album_items,
+                None => {
+                    let routed = self.runtime.routes.find(ctx.message(), false);
+                    let is_gathered = routed.is_some_and(|routed| routed.gather.is_some());
+                    album.prompt.is_none()
+                        && (is_gathered || self.runtime.answers.routes_album_items)
+                }
             };
             return Ok(!is_wanted && !item.is_retried);
         }

@@ -2,6 +2,7 @@
 //!
 //! The message can cancel the conversation. Otherwise it goes to the routes, and the wait continues unchanged.
 
+use super::gather::Next;
 use super::state::{End, OpenConversation, TurnRun};
 use super::taps::find_route;
 use crate::bot::context::Ctx;
@@ -44,6 +45,11 @@ impl TurnRun {
         let routed = find_route(ctx, |message| self.runtime.routes.find(message, false));
         match routed.filter(|routed| busy_text.is_none() || routed.route != Route::Any) {
             Some(routed) => {
+                match self.gather(routed, ctx).await {
+                    Ok(Next::Handle) => {}
+                    Ok(Next::Skip) => return End::Stopped(live),
+                    Err(end) => return end,
+                }
                 if let Err(end) = self.run_handler(routed, ctx).await {
                     return end;
                 }

@@ -26,6 +26,8 @@
 //! | `people` | who may talk, who talks to a person, what is remembered |
 //! | `taps` | gives a tap to its question, to a route, or to nobody |
 //! | `fragments` | counts an album or a split text once |
+//! | `gather` | gathers several messages into one run of a handler |
+//! | `stop` | finds and consumes the stops that wait behind a turn |
 //! | `recent` | stores what `taps` and `fragments` need to know about earlier messages |
 //! | `handoff` | pauses a conversation for a human handoff, and resumes it |
 //! | `replay` | replays a step's log up to its wait, and rewinds a step that has diverged |
@@ -57,6 +59,7 @@ pub(crate) mod failure_notice;
 mod failures;
 pub(crate) mod forward;
 mod fragments;
+mod gather;
 pub(crate) mod give_on;
 pub(crate) mod handoff;
 pub(crate) mod interrupted;
@@ -70,6 +73,7 @@ pub(crate) mod runtime;
 pub(crate) mod scope;
 pub(crate) mod state;
 pub(crate) mod step_timer;
+mod stop;
 pub(crate) mod stream;
 mod taps;
 pub(crate) mod timers;
@@ -91,7 +95,8 @@ use super::hooks::Pass;
 use super::services::live_chats::{Held, Live};
 use crate::content::taps::ShownBy;
 use crate::store::{Consistency, KIND_DEADLINE};
-use crate::types::Message;
+use crate::types::{KIND_STOP, Message};
+use gather::Next;
 use run_step::{Driven, drive};
 use scope::{Cause, Stored};
 use state::{End, Fresh, OpenConversation, TurnRun};
@@ -123,6 +128,9 @@ impl TurnRun {
         if self.scope.message().kind == KIND_FAILURE {
             return Box::pin(self.reply_failed(held)).await;
         }
+        if self.scope.message().kind == KIND_STOP {
+            return Box::pin(self.idle_stop(held)).await;
+        }
         let found = match self.look(held).await {
             Ok(found) => found,
             Err(error) => return self.failed(error).await,
@@ -135,7 +143,9 @@ impl TurnRun {
         }
         let end = match self.hooks(self.hooked(&found), &mut ctx).await {
             Ok(Pass::On) => {
+                self.restore_fixed(&mut ctx);
                 self.remember_user(&ctx);
+                self.take_gathered_again(&found, &ctx);
                 self.scope.set_after_hooks(ctx.heard());
                 self.hear(found, &mut ctx, held).await
             }
@@ -185,8 +195,11 @@ impl TurnRun {
             }
         }
         let talks = matches!(found, OpenConversation::Memory(_) | OpenConversation::Stored(_));
-        match find_route(ctx, |message| {
-            talks.then(|| self.runtime.routes.find_anywhere(message))?
+        // A gathered message that was queued again is older than the open question.
+        let is_older = talks && self.is_requeued() && !found.is_busy() && !self.is_retried(&found);
+        match find_route(ctx, |message| match is_older {
+            true => self.runtime.routes.find(message, false),
+            false => talks.then(|| self.runtime.routes.find_anywhere(message))?,
         }) {
             Some(routed) => Box::pin(self.aside(found, routed, ctx, held)).await,
             None if was_paused => Box::pin(self.first_after_handoff(found, ctx)).await,
@@ -250,6 +263,9 @@ impl TurnRun {
     /// What an earlier attempt at this message kept of the hooks' work; `Some(None)` = they ran and
     /// nothing has to be kept.
     fn hooked(&self, found: &OpenConversation) -> Option<Option<Message>> {
+        if self.is_requeued() {
+            return Some(None);
+        }
         let OpenConversation::Stored(checkpoint) = found else { return None };
         Some(checkpoint.hooked(self.scope.journaled()?)?.cloned())
     }
@@ -340,6 +356,11 @@ impl TurnRun {
             tracing::debug!(chat = %self.scope.chat(), "no route matches the message");
             return End::Over;
         };
+        match self.gather(routed, ctx).await {
+            Ok(Next::Handle) => {}
+            Ok(Next::Skip) => return End::Over,
+            Err(end) => return end,
+        }
         match self.run_handler(routed, ctx).await {
             Ok(()) => match ctx.take_entering() {
                 Some(entering) => self.enter(entering, ctx).await,

@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use super::gather::Next;
 use super::scope::{Cause, Scope};
 use super::state::{End, OpenConversation, TurnRun};
 use crate::bot::admin::PeopleError;
@@ -10,9 +11,8 @@ use crate::bot::error::{ReplyError, RuntimeError};
 use crate::bot::handle::{BotHandle, PostError};
 use crate::bot::outreach::reminders;
 use crate::bot::people::access::{Judged, Listed};
-use crate::bot::people::history::Speaker;
 use crate::bot::people::{access, history};
-use crate::bot::route::{Routed, holds};
+use crate::bot::route::Routed;
 use crate::bot::services::live_chats::Held;
 use crate::bot::services::send_state::Sender;
 use crate::content::Content;
@@ -104,7 +104,12 @@ impl TurnRun {
         if let Err(source) = self.scope.record_pause(ctx.lang()).await {
             return self.retry_with(found, held, source);
         }
-        if let Err(end) = self.run_handler(routed, ctx).await {
+        let handled = match self.gather(routed, ctx).await {
+            Ok(Next::Handle) => self.run_handler(routed, ctx).await,
+            Ok(Next::Skip) => Ok(()),
+            Err(end) => Err(end),
+        };
+        if let Err(end) = handled {
             if let (OpenConversation::Memory(live), End::Failed(_)) = (found, &end) {
                 self.put(held, live);
             }
@@ -120,11 +125,7 @@ impl TurnRun {
     pub(crate) fn remember_user(&self, ctx: &Ctx) {
         let is_message = matches!(self.scope.cause(), Cause::Journaled | Cause::Message);
         if is_message && !self.scope.remembers_user() {
-            let kind = || holds(&ctx.heard()).map(|kind| format!("[{kind}]")).unwrap_or_default();
-            match ctx.text().trim() {
-                "" => self.scope.remember(Speaker::User, &kind()),
-                text => self.scope.remember(Speaker::User, text),
-            }
+            self.scope.remember_input(ctx.messages());
         }
     }
 

@@ -9,6 +9,7 @@
 
 mod buttons;
 mod handoff;
+mod notes;
 mod pause;
 mod reply;
 mod run_state;
@@ -28,13 +29,14 @@ use parking_lot::Mutex;
 
 use crate::bot::calendar::Calendar;
 use crate::bot::calls::ledger::Ledger;
+use crate::bot::calls::record::Owner;
 use crate::bot::conversation::lent_turn::LentTurn;
 use crate::bot::delivery::failures::notify_conversation;
 use crate::bot::delivery::record::OWN_KINDS;
 use crate::bot::error::{BoxError, ReplyError, RuntimeError, SignalError};
 use crate::bot::events::Event;
 use crate::bot::handle::BotHandle;
-use crate::bot::people::history::{Note, Speaker};
+use crate::bot::people::history::Note;
 use crate::bot::services::{Phase, Services};
 use crate::bot::user_state::Rows;
 use crate::clock::BootInstant;
@@ -92,6 +94,7 @@ pub(crate) struct Scope {
     sent: Mutex<sent::Sent>,
     waits: Mutex<waits::FoundWaits>,
     pub(super) calls: Ledger,
+    pub(super) stops: super::stop::Stops,
     /// The message's first ticket, if it is a retried dead letter.
     pub(super) retried: Option<TicketId>,
     run: run_state::RunState,
@@ -107,6 +110,8 @@ struct Said {
     paused_at: Option<BootInstant>,
     /// For the chat's history.
     remembered: Vec<Note>,
+    /// The number of history entries that each handler or step has added in this attempt.
+    entries: Vec<(Owner, u32)>,
     /// The id and title of each button that was sent.
     titles: Vec<(String, String)>,
     /// What is written with the turn's end.
@@ -141,6 +146,7 @@ impl Scope {
             step_started,
             paused_at: None,
             remembered,
+            entries: Vec::new(),
             titles: Vec::new(),
             writes,
         };
@@ -166,6 +172,7 @@ impl Scope {
             streams: streams::Streams::default(),
             pauses,
             calls: Ledger::default(),
+            stops: Default::default(),
             retried,
         })
     }
@@ -431,14 +438,6 @@ impl Scope {
         !self.said.lock().pending.is_empty()
     }
 
-    /// Notes what was said, where the bot remembers that.
-    pub(crate) fn remember(&self, from: Speaker, text: &str) {
-        if self.services.people.history > 0 {
-            let note = Note::new(from, text, self.services.store.now_ms());
-            self.said.lock().remembered.push(note);
-        }
-    }
-
     /// Writes this with the commit that ends the turn.
     pub(crate) fn write_at_end(&self, write: Op) {
         self.said.lock().writes.push(write);
@@ -451,11 +450,6 @@ impl Scope {
 
     pub(crate) fn services(&self) -> &Arc<Services> {
         &self.services
-    }
-
-    /// What was noted, taken out.
-    pub(crate) fn take_remembered(&self) -> Vec<Note> {
-        std::mem::take(&mut self.said.lock().remembered)
     }
 
     /// Does something about the message without saying anything.

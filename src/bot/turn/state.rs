@@ -8,6 +8,7 @@ use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::log::Log;
 use crate::bot::conversation::recorder::Goal;
 use crate::bot::conversation::trail::Trail;
+use crate::bot::delivery::gathered::Gathered;
 use crate::bot::error::RuntimeError;
 use crate::bot::services::live_chats::Live;
 use crate::coordinator::error::LostReason;
@@ -50,6 +51,8 @@ pub(crate) struct TurnRun {
     pub(crate) attempt: u32,
     /// Its places among the turns that run; given back where it only waits.
     pub(crate) places: Places,
+    /// The messages that this turn's message carries, until a handler or the next message takes them.
+    pub(crate) gathered: parking_lot::Mutex<Option<Box<Gathered>>>,
 }
 
 /// Permits of one turn.

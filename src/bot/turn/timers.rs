@@ -144,10 +144,9 @@ async fn fire(runtime: Arc<Runtime>, timer: Timer) {
                 return turn_loop::work(
                     runtime,
                     turn,
-                    message,
+                    message.into(),
                     (1, Vec::new()),
                     Cause::Timer(timer.number),
-                    None,
                 )
                 .await;
             }

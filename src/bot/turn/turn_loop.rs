@@ -11,14 +11,14 @@ use super::interrupted::{pause, share};
 use super::runtime::Runtime;
 use super::scope::{Cause, Scope};
 use super::state::TurnRun;
+use crate::bot::delivery::gathered::Journaled;
 use crate::bot::delivery::record::KIND_POST;
 use crate::bot::error::RuntimeError;
 use crate::bot::services::{Phase, retry_delay};
 use crate::coordinator::{Interruptions, JournaledTurn, Ticket, Turn};
-use crate::machine::calls::first_ticket;
 use crate::store::{Consistency, JournalRecord};
 use crate::task;
-use crate::types::{Message, TicketId, hidden};
+use crate::types::{Message, hidden};
 
 /// Handles journaled messages as their turns are granted, until the bot closes.
 pub(crate) async fn journaled(runtime: Arc<Runtime>) {
@@ -55,8 +55,8 @@ async fn journaled_turn(
     mut permits: Vec<OwnedSemaphorePermit>,
 ) {
     let attempt = record.attempts.saturating_add(1);
-    match serde_json::from_slice::<Message>(&record.body) {
-        Ok(mut message) => {
+    match Journaled::decode(&record.body) {
+        Ok(Journaled { mut message, gathered, retried }) => {
             // It may have come under a key that the chat has no more (guarantee B2).
             message.chat.clone_from(turn.key());
             if message.kind == KIND_POST && attempt == 1 {
@@ -69,8 +69,8 @@ async fn journaled_turn(
                     () = runtime.reached(Phase::Cutting) => return,
                 });
             }
-            let retried = first_ticket(&record.body);
-            work(runtime, turn, message, (attempt, permits), Cause::Journaled, retried).await;
+            let message = Journaled { message, gathered, retried };
+            work(runtime, turn, message, (attempt, permits), Cause::Journaled).await;
         }
         Err(error) => {
             let why = error.to_string();
@@ -91,7 +91,7 @@ pub(crate) async fn ticketed(runtime: Arc<Runtime>, mut ticket: Ticket, message:
         turn = runtime.coordinator.wait_turn(&mut ticket, until) => turn,
     };
     match turn {
-        Ok(turn) => work(runtime, turn, message, (1, Vec::new()), Cause::Message, None).await,
+        Ok(turn) => work(runtime, turn, message.into(), (1, Vec::new()), Cause::Message).await,
         // The dropped ticket is withdrawn (guarantee B4).
         Err(error) => {
             runtime.intake.forget(&message);
@@ -104,16 +104,16 @@ pub(crate) async fn ticketed(runtime: Arc<Runtime>, mut ticket: Ticket, message:
 pub(crate) async fn work(
     runtime: Arc<Runtime>,
     turn: Turn,
-    message: Message,
+    Journaled { message, gathered, retried }: Journaled,
     (attempt, permits): (u32, Vec<OwnedSemaphorePermit>),
     cause: Cause,
-    retried: Option<TicketId>,
 ) {
     let (services, began) = (runtime.services.clone(), runtime.clock.now());
     let _at_work = services.drain.handles(&message.chat.channel);
     let mut held = runtime.chats.hold(&message.chat, began).await;
     let scope = Scope::new(services.clone(), turn, message, cause, attempt, retried);
-    let run = TurnRun { runtime, scope, attempt, places: permits.into() };
+    let run =
+        TurnRun { runtime, scope, attempt, places: permits.into(), gathered: gathered.into() };
     tokio::select! {
         biased;
         () = run.run(&mut held) => {}

@@ -127,6 +127,8 @@ fn ops(model: &Model) -> impl Strategy<Value = Op> + use<> {
         2 => tickets(model).prop_map(|ticket| Op::Begin { prefix: p(), ticket }),
         2 => (tickets(model), sessions(model))
             .prop_map(|(ticket, to)| Op::Reassign { prefix: p(), ticket, to }),
+        2 => (tickets(model), proptest::option::of(Just(b"amended".to_vec())))
+            .prop_map(|(ticket, body)| Op::Amend { prefix: p(), ticket, body }),
         1 => tickets(model).prop_map(|ticket| Op::GiveUp { prefix: p(), ticket }),
         2 => (tickets(model), 0..9_u64)
             .prop_map(|(ticket, said)| Op::Keep { prefix: p(), ticket, said }),

@@ -106,6 +106,25 @@ impl Model {
                     }
                 }
             }
+            Op::Amend { ticket, body, .. } => {
+                let is_allowed = acting.zip(self.place(*ticket)).is_some_and(|(acting, place)| {
+                    place.queue == acting.queue
+                        && place.message.is_some()
+                        && before.place(*ticket).is_some()
+                        && !released.contains(&acting.id)
+                        && (body.is_some() || acting.id != *ticket)
+                });
+                if !is_allowed {
+                    return Err(fenced(*ticket));
+                }
+                match body {
+                    Some(body) => {
+                        let (message, _) = self.place_mut(*ticket).message.as_mut().unwrap();
+                        message.body.clone_from(body);
+                    }
+                    None => self.leave(*ticket),
+                }
+            }
             Op::Release { ticket, .. } => {
                 let owner = acting.and_then(|acting| acting.owner);
                 let ours = self.place(*ticket).filter(|place| {

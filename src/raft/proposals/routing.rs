@@ -79,6 +79,7 @@ fn hash_op(op: &Op, hasher: &mut DefaultHasher) {
         | Op::Keep { prefix, .. }
         | Op::Begin { prefix, .. }
         | Op::Reassign { prefix, .. }
+        | Op::Amend { prefix, .. }
         | Op::GiveUp { prefix, .. } => prefix.hash(hasher),
     }
 }
@@ -106,6 +107,7 @@ fn op_weight(op: &Op) -> usize {
         Op::Put { row, value, .. } => SMALL + row.key.len() + value.len(),
         Op::Send { chat, send, .. } => SMALL + chat.len() + send.body.len(),
         Op::Post { message, .. } => SMALL + message.body.len(),
+        Op::Amend { body, .. } => SMALL + body.as_ref().map_or(0, Vec::len),
         Op::Delete { .. }
         | Op::Acknowledge { .. }
         | Op::Release { .. }

@@ -145,6 +145,7 @@ fn describe_op(op: &Op) -> String {
         Op::Delete { row, .. } => format!("delete {}", kind(row)),
         Op::Send { .. } => "store a reply".to_owned(),
         Op::Post { .. } => "queue a message".to_owned(),
+        Op::Amend { .. } => "update the queued messages".to_owned(),
         Op::Acknowledge { .. } => "acknowledge the message".to_owned(),
         Op::Release { .. } | Op::Keep { .. } => "end the turn".to_owned(),
         other => variant(other),

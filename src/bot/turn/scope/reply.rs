@@ -9,7 +9,6 @@ use super::sent::Compared;
 use super::{Cause, Scope};
 use crate::bot::delivery::{failures, files, priority, send};
 use crate::bot::error::ReplyError;
-use crate::bot::people::history::{Note, Speaker};
 use crate::bot::services::gate;
 use crate::content::{Content, Part, Platform, fit};
 use crate::provider::{ContentBody, Priority, Provider, SendError, room};
@@ -47,7 +46,7 @@ impl Scope {
         let (to, is_new) = ((provider, platform), reply.is_some());
         if platform.takes_as_it_is(&content) && answered_by.is_none() {
             if is_new {
-                self.remember(Speaker::Bot, &content.text);
+                self.remember_reply(&content);
             }
             self.send_part(to, id, content).await?;
         } else {
@@ -84,14 +83,6 @@ impl Scope {
             self.send_part((provider, platform), id, part).await?;
         }
         Ok(())
-    }
-
-    fn remember_reply(&self, content: &Content) {
-        // The history already has the whole reply of a part that is redelivered.
-        if self.services.people.history > 0 && content.part.is_none() {
-            let note = Note::of_reply(content, self.services.store.now_ms());
-            note.append_to(&mut self.said.lock().remembered);
-        }
     }
 
     async fn send_part(

@@ -177,7 +177,7 @@ impl Scope {
 
     /// Returns the write of the record for an early commit of these replies.
     pub(super) fn sent_write(&self, said: &[Outgoing]) -> Option<Op> {
-        if said.is_empty() { None } else { self.sent_record() }
+        if said.is_empty() && !self.has_entries() { None } else { self.sent_record() }
     }
 
     /// Returns the write of the record. Every reply that it lists must be committed no later than this write.
