@@ -6,6 +6,10 @@
 mod bench;
 #[path = "takeover/outage.rs"]
 mod outage;
+#[path = "takeover/permit_limits.rs"]
+mod permit_limits;
+#[path = "takeover/permits.rs"]
+mod permits;
 #[path = "takeover/processes.rs"]
 mod processes;
 #[path = "takeover/remote.rs"]

@@ -120,3 +120,40 @@ impl Delays {
         self.wait
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BASE: Duration = Duration::from_millis(400);
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn at(seconds: u64) -> BootInstant {
+        BootInstant::from_boot(Duration::from_secs(seconds))
+    }
+
+    #[test]
+    fn tk4_only_a_recurring_delay_lengthens_the_wait_and_only_for_two_hours() {
+        let mut delays = Delays::default();
+        delays.granted(at(10), Duration::ZERO, SECOND);
+        assert!(delays.taken_over(at(10), SECOND));
+        assert_eq!(delays.wait(at(11), BASE), BASE, "one stall, measured twice");
+        assert!(!delays.taken_over(at(30), 5 * SECOND));
+        assert_eq!(delays.wait(at(31), BASE), BASE);
+        assert!(delays.taken_over(at(100), 2 * SECOND));
+        for second in 101..7_200 {
+            delays.granted(at(second), Duration::ZERO, SECOND / 10);
+            assert_eq!(delays.wait(at(second), BASE), 2 * SECOND);
+        }
+        assert!(delays.delays.len() <= 4, "{delays:?}");
+        assert_eq!(delays.wait(at(7_290), BASE), BASE);
+    }
+
+    #[test]
+    fn tk4_a_long_absence_is_a_wrong_suspicion_if_handlers_caused_it() {
+        let mut delays = Delays::default();
+        (1..=3).for_each(|nth| delays.blocked(at(2 * nth), 2 * SECOND));
+        assert!(delays.taken_over(at(6), 6 * SECOND));
+        assert_eq!(delays.wait(at(6), BASE), 4 * SECOND);
+    }
+}

@@ -57,8 +57,9 @@ async fn tw1_tw2_tw6_a_frozen_follower_or_leader_is_taken_over_and_its_handler_n
         let frozen = (cluster.leader().await + offset) % 3;
         let (other, pid) = ((frozen + 1) % 3, cluster.nodes[frozen].pid());
         let taken_over = metric(&cluster, frozen, "botmesh_taken_over_total").await;
-        let through =
-            |node: usize| Demo::new(cluster.public().through(vec![cluster.nodes[node].public_base()]));
+        let through = |node: usize| {
+            Demo::new(cluster.public().through(vec![cluster.nodes[node].public_base()]))
+        };
 
         // The handler runs until the file `pulses.hold` is deleted.
         let hold = file.with_extension("hold");
@@ -163,12 +164,14 @@ async fn tw3_takeover_is_on_by_default_and_off_if_only_the_lease_is_set() {
     ];
     let prepare = |cluster: &mut Cluster| {
         for (node, settings) in cluster.nodes.iter_mut().zip(settings) {
-            node.env.extend(settings.iter().map(|(key, value)| (key.to_string(), value.to_string())));
+            node.env
+                .extend(settings.iter().map(|(key, value)| (key.to_string(), value.to_string())));
         }
     };
     let cluster = Cluster::start_prepared(&Options::nodes(4), Arena::enter().await, prepare).await;
     until("the explicit wait", async || metric(&cluster, 2, WAIT).await >= 20.0).await;
-    until("the default wait", async || (0.4..=15.0).contains(&metric(&cluster, 3, WAIT).await)).await;
+    until("the default wait", async || (0.4..=15.0).contains(&metric(&cluster, 3, WAIT).await))
+        .await;
     // These nodes started first, so they have had the most time to opt in.
     assert_eq!([metric(&cluster, 0, WAIT).await, metric(&cluster, 1, WAIT).await], [0.0, 0.0]);
 

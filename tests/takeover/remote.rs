@@ -51,7 +51,8 @@ async fn tw5_a_remote_bot_outlives_its_frozen_node_and_is_taken_over_when_it_sto
     first.bot.ready().await;
     let second = start(&cluster, &people, "second").await;
     let stats = |replica: &Replica| replica.bot.takeover_stats().unwrap();
-    until("both bots to opt in", async || stats(&first).wait.and(stats(&second).wait).is_some()).await;
+    until("both bots to opt in", async || stats(&first).wait.and(stats(&second).wait).is_some())
+        .await;
 
     let session = first.coordinator.incarnation();
     let address = first.group.connected_to().unwrap();

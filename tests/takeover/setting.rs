@@ -30,7 +30,8 @@ fn parse(text: &str) -> Result<Settings, String> {
 
 #[test]
 fn tw3_the_setting_accepts_common_spellings_and_explains_the_rest() {
-    for value in ["'off'", "'OFF'", "false", "'no'", "'on'", "true", "'1s'", "'0.5s'", "' 250 ms '"] {
+    for value in ["'off'", "'OFF'", "false", "'no'", "'on'", "true", "'1s'", "'0.5s'", "' 250 ms '"]
+    {
         parse(&format!("takeover = {value}")).unwrap();
     }
     for value in ["0", "400", "'0s'", "'50ms'", "'-1s'", "'soon'", "''", "'2h'"] {
@@ -79,7 +80,8 @@ async fn start_bot(
     provider: impl Provider,
     configure: impl FnOnce(Coordination) -> Coordination,
 ) -> Bot {
-    let coordination = configure(Coordination::new(store.coordinator(CoordinatorOptions::default())));
+    let coordination =
+        configure(Coordination::new(store.coordinator(CoordinatorOptions::default())));
     let bot = Bot::builder().provider(provider).store(store.clone()).coordination(coordination);
     let bot = bot.build().await.unwrap();
     bot.start().await.unwrap();
@@ -118,10 +120,18 @@ async fn tw4_only_the_replica_that_holds_a_costly_connection_gets_its_longer_wai
     assert!(wait(&holder) == long && wait(&standby) < long);
     holder.stop().await.unwrap();
     standby.ready().await;
-    assert!(wait(&standby).is_none_or(|wait| Some(wait) == long), "the wait precedes the connection");
+    assert!(
+        wait(&standby).is_none_or(|wait| Some(wait) == long),
+        "the wait precedes the connection"
+    );
 }
 
-async fn start_node(root: &Path, name: &str, start: Start, level: u32) -> (Node, String, JoinHandle<()>) {
+async fn start_node(
+    root: &Path,
+    name: &str,
+    start: Start,
+    level: u32,
+) -> (Node, String, JoinHandle<()>) {
     let listener = TcpListener::bind(free_address()).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let secret = Secret::new("the-secret-of-this-test").unwrap();

@@ -18,6 +18,7 @@ mod rekey;
 mod session_reaper;
 mod session_slices;
 mod stored;
+mod takeovers;
 mod transcript;
 mod turns;
 mod unsent;
