@@ -2,6 +2,7 @@
 
 mod answers;
 mod checks;
+mod page;
 mod signals;
 
 use std::collections::BTreeMap;
@@ -44,6 +45,7 @@ use crate::content::Content;
 use crate::coordinator::{Coordinator, CoordinatorOptions, MemoryCoordinator, Pulse, Sticky};
 use crate::group::MemoryHub;
 use crate::provider::Provider;
+use crate::provider::webchat::ChatPage;
 use crate::store::{Feature, Store};
 use crate::task::Tasks;
 use crate::watch;
@@ -70,6 +72,7 @@ pub struct BotBuilder {
     access: Option<Access>,
     remembered: usize,
     signal_token: Option<String>,
+    page: ChatPage,
 }
 
 impl fmt::Debug for BotBuilder {
@@ -367,6 +370,7 @@ impl BotBuilder {
         let providers = self.check_providers(&mut faults);
         let flows = self.check_flows(&mut faults);
         self.check_routes(&mut faults);
+        self.check_page(&mut faults);
         let signals = self.check_signals(&mut faults);
         let zone = self.time_zone.as_deref().map(calendar::time_zone);
         let zone = zone.and_then(|zone| zone.map_err(|fault| faults.push(fault)).ok());
@@ -406,6 +410,7 @@ impl BotBuilder {
             people,
             flows: flows.iter().map(|(name, flow)| (*name, flow.plan.version)).collect(),
             signals,
+            page: self.page,
             begin_turn: OnceLock::new(),
             platforms: providers.iter().map(|(id, one)| (id.clone(), one.platform())).collect(),
             providers,

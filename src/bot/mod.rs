@@ -126,6 +126,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::coordinator::TakeoverStats;
+use crate::provider::webchat::ChatPage;
 use crate::provider::{Link, Webhook};
 use crate::store::Store;
 use runtime::lifecycle::Lifecycle;
@@ -311,6 +312,15 @@ impl Bot {
     pub fn webhooks(&self) -> Vec<(String, Arc<dyn Webhook>)> {
         let providers = &self.life.runtime.providers;
         providers.iter().filter_map(|(id, p)| p.webhook().map(|hook| (id.clone(), hook))).collect()
+    }
+
+    pub(crate) fn chat_page(&self) -> &ChatPage {
+        &self.life.runtime.page
+    }
+
+    /// Returns `true` if every conversation leaves at least a stub in the store.
+    pub(crate) fn stores_conversations(&self) -> bool {
+        self.life.runtime.coordinated
     }
 
     /// Returns `true` if the bot has a provider with this id.

@@ -116,7 +116,7 @@ pub async fn bot(
     reply_url: Option<String>,
     flows: impl FnOnce(BotBuilder) -> BotBuilder,
 ) -> Result<Bot, DemoError> {
-    let mut webhook = WebhookProvider::new(WEBHOOK);
+    let mut webhook = WebhookProvider::new(WEBHOOK).with_page();
     if let Some(url) = reply_url {
         webhook = webhook.reply_url(&url)?;
     }

@@ -83,6 +83,12 @@ pub(crate) struct TuningArgs {
     no_demo_webhook: bool,
     #[arg(long, value_name = "MODE")]
     webchat: Option<String>,
+    #[arg(long, value_name = "TEXT")]
+    webchat_title: Option<String>,
+    #[arg(long, value_name = "SIZE")]
+    webchat_uploads: Option<String>,
+    #[arg(long, value_name = "ORIGINS")]
+    webchat_embed: Option<String>,
     #[arg(long, value_name = "MODE")]
     webhook_replies: Option<String>,
     #[arg(long, value_name = "TOKEN")]
@@ -174,6 +180,9 @@ impl TuningArgs {
         layers.flag("snapshot_every_bytes", self.snapshot_every_bytes.clone());
         layers.flag("demo_webhook", self.no_demo_webhook.then(|| "false".to_owned()));
         layers.flag("webchat", self.webchat.clone());
+        layers.flag("webchat_title", self.webchat_title.clone());
+        layers.flag("webchat_uploads", self.webchat_uploads.clone());
+        layers.flag("webchat_embed", self.webchat_embed.clone());
         layers.flag("webhook_replies", self.webhook_replies.clone());
         layers.flag("signal_token", self.signal_token.clone());
         layers.flag("shutdown_timeout", self.shutdown_timeout.clone());

@@ -10,7 +10,7 @@ use crate::bot::{Bot, BotBuilder, Coordination, Durability};
 use crate::config::{Layers, Settings, TakeoverSetting};
 use crate::coordinator::{CoordinatorOptions, MemoryCoordinator, Takeover};
 use crate::group::MemoryHub;
-use crate::provider::webchat::Webchat;
+use crate::provider::webchat::{ChatPage, Webchat};
 use crate::provider::webhook::WebhookProvider;
 use crate::raft::Node;
 use crate::store::GroupStore;
@@ -118,6 +118,7 @@ impl Draft {
         if let Some(token) = layers.read("signal_token", |token| Ok(token.to_owned()))? {
             builder = builder.signal_token(token);
         }
+        apply_page_settings(builder.page_mut(), layers)?;
         Ok(Self { builder, options, frame: program.frame(settings.demo_webhook) })
     }
 
@@ -136,7 +137,7 @@ impl Draft {
             ..options
         };
         if frame == Frame::Demo {
-            let mut webhook = WebhookProvider::new(demo::WEBHOOK);
+            let mut webhook = WebhookProvider::new(demo::WEBHOOK).with_page();
             if let Some(url) = &settings.reply_url {
                 webhook =
                     webhook.reply_url(url).map_err(|error| Failure::Usage(error.to_string()))?;
@@ -154,6 +155,30 @@ impl Draft {
             .coordination(coordination);
         builder.build().await.map_err(|error| Failure::Usage(error.to_string()))
     }
+}
+
+/// Replaces the author's options for the chat page with those that the operator has set.
+fn apply_page_settings(page: &mut ChatPage, layers: &Layers) -> Result<(), Failure> {
+    let checked = |page: ChatPage| match page.faults().pop() {
+        Some((_, fix)) => Err(fix.to_owned()),
+        None => Ok(page),
+    };
+    if let Some(set) = layers.read("webchat_title", |text| checked(ChatPage::new().title(text)))? {
+        page.title = set.title;
+    }
+    let uploads = |text: &str| checked(ChatPage::new().uploads(crate::config::bytes(text)?));
+    if let Some(set) = layers.read("webchat_uploads", uploads)? {
+        page.upload_bytes = set.upload_bytes;
+    }
+    let embedders = |text: &str| match text {
+        "any" => Ok(ChatPage::new()),
+        "off" => Ok(ChatPage::new().embed_on([""; 0])),
+        list => checked(ChatPage::new().embed_on(list.split(',').map(str::trim))),
+    };
+    if let Some(set) = layers.read("webchat_embed", embedders)? {
+        page.embedders = set.embedders;
+    }
+    Ok(())
 }
 
 /// Resets the options that a node cannot use, and describes each of them.

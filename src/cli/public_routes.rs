@@ -61,7 +61,7 @@ pub(crate) fn built_in(
     };
     http::public::webhooks(webhooks)
         .merge(http::signals::router(bot))
-        .merge(http::webchat::router_with(bot.store(), page, pages, settings.webchat))
+        .merge(http::webchat::router_with(bot, page, pages, settings.webchat))
         .layer(http::webchat::cors(nodes))
 }
 

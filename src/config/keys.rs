@@ -241,6 +241,19 @@ pub const KEYS: &[Key] = &[
         "Access to the chat page: `off`, `open` or `signed`. With `open`, anyone who knows a chat's \
          id can read that chat and write to it. With `signed`, each visitor gets a private identity.",
     ),
+    key("webchat_title", "Chat with the bot", "Title of the chat page."),
+    key(
+        "webchat_uploads",
+        "off",
+        "Largest file that a visitor can send on the chat page. The maximum is 20MiB. With `off`, \
+         the page accepts no files.",
+    ),
+    key(
+        "webchat_embed",
+        "any",
+        "Sites that may embed the chat page. Use `any`, `off`, or a comma-separated list of \
+         origins such as `https://shop.example`.",
+    ),
     key(
         "webhook_replies",
         "open",

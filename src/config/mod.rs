@@ -26,8 +26,8 @@ pub use keys::{KEYS, Key, find};
 pub use layers::Layers;
 pub use providers::ProviderTable;
 pub(crate) use takeover::TakeoverSetting;
-pub(crate) use values::origins;
-use values::{advertised, boolean, bytes, filter, name, number, path, peers, url};
+use values::{advertised, boolean, filter, name, number, path, peers, url};
+pub(crate) use values::{bytes, origins};
 
 use crate::tls;
 use crate::types::ChatAccess;

@@ -46,7 +46,7 @@ pub(super) fn is_quoted(text: &str) -> bool {
 const PLAIN_BYTES_MIN: u64 = 64 << 10;
 
 /// Parses `1GiB`, `64MiB`, `500KiB`, `512B`, a large number of bytes without a unit, or `off`.
-pub(super) fn bytes(text: &str) -> Result<u64, String> {
+pub(crate) fn bytes(text: &str) -> Result<u64, String> {
     const UNITS: [(&str, u32); 4] = [("GiB", 30), ("MiB", 20), ("KiB", 10), ("B", 0)];
     if text == "off" {
         return Ok(0);

@@ -13,6 +13,7 @@ mod deadlines;
 pub(crate) mod file_records;
 mod memory;
 mod permits;
+pub(crate) mod previews;
 mod reads;
 mod wakeups;
 

@@ -11,6 +11,7 @@ use foldhash::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use super::previews::Previews;
 use crate::machine::{Effect, QueueKey, RowKey};
 use crate::types::{Incarnation, Prefix, TicketId};
 use crate::watch;
@@ -49,6 +50,7 @@ pub type SessionEvents = mpsc::UnboundedReceiver<SessionEvent>;
 #[derive(Debug, Default, Clone)]
 pub struct Wakeups {
     inner: Arc<Mutex<Inner>>,
+    previews: Previews,
 }
 
 #[derive(Debug, Default)]
@@ -92,6 +94,10 @@ impl Wakeups {
     /// No listeners.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    pub(crate) fn previews(&self) -> &Previews {
+        &self.previews
     }
 
     /// From now on, every effect that concerns this session. A second call takes over.

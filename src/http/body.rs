@@ -77,6 +77,15 @@ pub(crate) async fn read_file(body: Body, limit: usize) -> Result<Bytes, ApiErro
     Ok(collect_within(FILE_TIME_MAX, body, limit, None).await?.0)
 }
 
+/// As [`read_within`], for a file that a visitor uploads.
+pub(crate) async fn read_upload(
+    body: Body,
+    limit: usize,
+    budget: &BodyBudget,
+) -> Result<(Bytes, Option<OwnedSemaphorePermit>), ApiError> {
+    collect_within(FILE_TIME_MAX, body, limit, Some(budget)).await
+}
+
 /// As [`read`], if there is budget for it as well. What comes with the body is its budget, to be dropped
 /// when the body is.
 pub(crate) async fn read_within(

@@ -61,7 +61,7 @@ impl Bot {
         if !self.has_provider(webchat::CHANNEL) {
             return hooks;
         }
-        hooks.merge(chat_page::mounted(self.store(), page_access(self), self.link()))
+        hooks.merge(chat_page::mounted(self, page_access(self)))
     }
 }
 
@@ -82,12 +82,7 @@ pub fn router(bot: &Bot, page: chat_page::Options) -> Router {
     let cors = chat_page::cors(page.nodes.clone());
     hooks
         .merge(signals::router(bot))
-        .merge(chat_page::router_with(
-            bot.store(),
-            page,
-            chat_page::usual_pages(),
-            page_access(bot),
-        ))
+        .merge(chat_page::router_with(bot, page, chat_page::usual_pages(), page_access(bot)))
         .fallback(async || ApiError::NoRoute)
         .method_not_allowed_fallback(async || ApiError::Method)
         .layer(cors)

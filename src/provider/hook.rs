@@ -46,6 +46,12 @@ pub trait Webhook: Send + Sync + 'static {
         ChatAccess::Open
     }
 
+    /// Returns `true` if the chat page may deliver messages for this provider without calling the webhook.
+    #[doc(hidden)]
+    fn serves_page(&self) -> bool {
+        false
+    }
+
     /// Returns this webhook with the `webhook_replies` setting applied, if the setting applies to it.
     #[doc(hidden)]
     fn with_reply_list(&self, _access: ChatAccess) -> Option<Arc<dyn Webhook>> {

@@ -41,6 +41,7 @@ mod error;
 mod files;
 mod groups;
 mod permits;
+pub(crate) mod previews;
 mod request_queue;
 mod send_half;
 mod session_cache;
@@ -167,10 +168,12 @@ impl RemoteGroup {
         let (http, pooled) = (Client::new(tls.clone(), options), Client::new(tls, pooled));
         let state = Arc::new(RemoteState::new(addresses, secret, http, pooled));
         let keep = connection::keep(state.clone());
+        let previews = previews::keep(state.clone());
         let keeper = Arc::new(Keeper(task::spawn(async {
             tokio::select! {
                 never = keep => never,
                 never = follow => never,
+                never = previews => never,
             }
         })));
         let group = Self { state, _keeper: keeper };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use super::group::GroupStore;
 use super::memory::MemoryStore;
 use super::{
     Authority, Claim, CommitError, Consistency, Feature, FencedLock, Op, RekeyError, Store,
@@ -28,6 +29,10 @@ macro_rules! pass_on {
             fn outage(&self) -> Option<String> {
                 let $this = self;
                 $inner.outage()
+            }
+            fn group_store(&self) -> Option<&GroupStore> {
+                let $this = self;
+                $inner.group_store()
             }
             fn is_shared(&self) -> bool {
                 let $this = self;

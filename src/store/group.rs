@@ -94,7 +94,7 @@ impl GroupStore {
         Ok(QueueKey { kind: QueueKind::Turn, prefix: self.prefix.clone(), name: chat.canonical() })
     }
 
-    fn key(&self, row: RowKey) -> Key {
+    pub(super) fn key(&self, row: RowKey) -> Key {
         Key { table: row.table, prefix: self.prefix.clone(), key: row.key }
     }
 
@@ -178,7 +178,7 @@ impl GroupStore {
         }
     }
 
-    fn step(&self, op: Op) -> Step {
+    pub(super) fn step(&self, op: Op) -> Step {
         let prefix = self.prefix.clone();
         match op {
             Op::Put { row, value, expect, ttl_ms } => match waiting::amended(&row) {
@@ -231,6 +231,10 @@ impl Store for GroupStore {
 
     fn outage(&self) -> Option<String> {
         self.group.outage().map(|why| why.to_string())
+    }
+
+    fn group_store(&self) -> Option<&GroupStore> {
+        Some(self)
     }
 
     fn is_shared(&self) -> bool {

@@ -19,6 +19,7 @@ mod errors;
 mod ext;
 mod files;
 mod group;
+mod live;
 mod memory;
 pub(crate) mod row_cursor;
 pub(crate) mod row_kinds;
@@ -343,6 +344,11 @@ pub trait Store: Send + Sync + 'static {
     /// Webhooks then respond with 503 immediately. An ordinary failover is not an outage. Defaults
     /// to `None`.
     fn outage(&self) -> Option<String> {
+        None
+    }
+
+    /// Returns the built-in store behind this one, through which the chat page shows previews. Defaults to `None`.
+    fn group_store(&self) -> Option<&GroupStore> {
         None
     }
 

@@ -38,6 +38,8 @@ pub(crate) enum Owner {
     Table(Table),
     /// A room's outbox, including the archive of sent replies. `Store::rekey` moves it.
     Outbox,
+    /// A chat, which has one outbox that is only listed: [`RowKind::list_of`].
+    List,
     /// A chat's dead letters. `Store::rekey` moves them.
     DeadLetters,
 }
@@ -73,6 +75,8 @@ row_kinds! {
     /// The time at which the state machine sends the chat a message. See [`Op::set_deadline`].
     DEADLINES = ("deadline", DEADLINE_ROWS, Owner::Table(Table::Kv));
     REPLIES = ("replies", "", Owner::Outbox);
+    /// The messages that a visitor has sent on the chat page. Its "prefix" is a channel.
+    VISITOR_MESSAGES = ("page_messages", "botmesh.page", Owner::List);
     DEAD_LETTERS = ("dead_letters", "", Owner::DeadLetters);
 
     // The next turn under a new key reads these, so they move first.
@@ -157,6 +161,11 @@ impl RowKind {
             Owner::ChatDigest => digest(&chat.canonical()),
             _ => name_of(chat),
         })
+    }
+
+    /// Returns the made-up chat whose outbox holds a chat's [`Owner::List`].
+    pub(crate) fn list_of(self, chat: &ChatKey) -> ChatKey {
+        ChatKey::new(self.prefix, digest(&chat.canonical()))
     }
 
     /// Returns one of a chat's rows of an [`Owner::ChatItems`] kind.

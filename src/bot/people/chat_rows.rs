@@ -6,7 +6,7 @@ use super::recipients;
 use crate::provider::{Provider, RowOwner, StoredRows};
 use crate::store::row_cursor::RowCursor;
 use crate::store::row_kinds::{Owner, PROVIDER_ROWS, RowKind};
-use crate::store::{Row, RowKey, Store, StoreError};
+use crate::store::{Consistency, Feature, Row, RowKey, Store, StoreError};
 use crate::types::ChatKey;
 
 /// A chat, and where its data is.
@@ -81,7 +81,7 @@ impl<'a> ChatData<'a> {
             Owner::ChatItems => with_participants(none.below(&own, ":")),
             Owner::ChatDigest => none.row(own.clone()).below(&own, "/"),
             Owner::Field | Owner::Reminder | Owner::Recipients => none.below(&kind.row(""), ""),
-            Owner::Bot | Owner::Provider | Owner::Outbox | Owner::DeadLetters => none,
+            Owner::Bot | Owner::Provider | Owner::Outbox | Owner::List | Owner::DeadLetters => none,
         };
         let matches = move |other: &ChatKey| match reach {
             Reach::Key => other == chat,
@@ -93,6 +93,17 @@ impl<'a> ChatData<'a> {
             _ => true,
         };
         Found { store, candidates, is_ours: Box::new(is_ours) }
+    }
+
+    /// Returns the key of the chat's [`Owner::List`] of this kind, unless that list is empty.
+    pub(super) async fn list_key(self, kind: RowKind) -> Result<Option<ChatKey>, StoreError> {
+        if !self.store.supports(Feature::Version11) {
+            return Ok(None);
+        }
+        let list = kind.list_of(self.chat);
+        // An outbox is read locally, so this node must be up to date.
+        self.store.read(&kind.of(self.chat), Consistency::Linearizable).await?;
+        Ok(self.store.outbox(&list.room(), 0, 1).await?.pop().map(|_| list))
     }
 
     pub(super) fn declared_by_provider(self) -> &'static [StoredRows] {

@@ -106,6 +106,14 @@ impl ChatData<'_> {
                     page.iter().for_each(|reply| list.push(reply));
                 }
             }
+            Owner::List => {
+                let Some(key) = self.list_key(kind).await? else { return Ok(()) };
+                let mut page = store.outbox_page(&key.room(), 0).await?;
+                while let Some(after) = page.last().map(|entry| entry.number) {
+                    page.iter().for_each(|entry| list.push(&shown(&entry.body)));
+                    page = store.outbox_page(&key.room(), after).await?;
+                }
+            }
             Owner::DeadLetters => {
                 let is_ours = |letter: &DeadLetter| letter.record.chat == chat.to_string();
                 if store.dead_letter_summaries().await?.iter().any(is_ours) {

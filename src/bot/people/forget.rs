@@ -68,6 +68,10 @@ impl ChatData<'_> {
             // The participants of a group share its outbox.
             Owner::Outbox if self.chat.participant.is_some() => {}
             Owner::Outbox => batch.add(vec![clear_reply_list(self.chat)]).await?,
+            Owner::List => {
+                let list = self.list_key(kind).await.map_err(unread)?;
+                batch.add(list.iter().map(clear_reply_list).collect()).await?;
+            }
             Owner::DeadLetters => {
                 let key = self.chat.to_string();
                 for letter in self.store.dead_letter_summaries().await.map_err(unread)? {

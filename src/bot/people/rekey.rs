@@ -11,7 +11,9 @@ use super::{recipients, reminder_rows};
 use crate::provider::RowOwner;
 use crate::store::row_cursor::RowCursor;
 use crate::store::row_kinds::{ALL, MEMBERS, Owner, RowKind, TAGS};
-use crate::store::{Authority, CommitError, Consistency, Expect, Op, Row, RowKey};
+use crate::store::{
+    Authority, CommitError, Consistency, Expect, Op, RekeyError, Row, RowKey, Taken,
+};
 use crate::types::ChatKey;
 
 /// Returns the key that `chat` has after `from` has become `to`, or `None` if it is unaffected.
@@ -36,6 +38,15 @@ impl ChatData<'_> {
         let mut batch = Batch::new(self.store, Authority::Nobody);
         match kind.owner() {
             Owner::Bot | Owner::Table(_) | Owner::Outbox | Owner::DeadLetters => {}
+            Owner::List => {
+                if let Some(list) = self.list_key(kind).await.map_err(unread)? {
+                    let moved = self.store.rekey(&list, &kind.list_of(to), Taken::KeepNew).await;
+                    moved.map_err(|error| match error {
+                        RekeyError::Commit(error) => error,
+                        other => CommitError::Unavailable { why: other.to_string() },
+                    })?;
+                }
+            }
             Owner::User | Owner::Chat | Owner::ChatItems => {
                 self.rename_all(kind, to, &mut batch).await?;
             }

@@ -43,6 +43,7 @@ use crate::bot::people::chat_rows::ChatData;
 use crate::clock::Clock;
 use crate::content::{File, Platform};
 use crate::coordinator::{CoordinationError, Coordinator, Lead, Permit, Pulse, Sticky, Ticket};
+use crate::provider::webchat::{ChatPage, visitor};
 use crate::provider::{FileError, Provider, Secret, SendError};
 use crate::store::Store;
 use crate::store::{CommitError, RekeyError, Taken};
@@ -143,6 +144,7 @@ pub(crate) struct Services {
     /// The flows that can be entered, with their versions.
     pub(crate) flows: BTreeMap<&'static str, u32>,
     pub(crate) signals: SignalOptions,
+    pub(crate) page: ChatPage,
     /// Without durability: has a message handled once its ticket's turn comes.
     pub(crate) begin_turn: OnceLock<Box<dyn Fn(Ticket, Message) + Send + Sync>>,
 }
@@ -194,6 +196,9 @@ impl Services {
         file: &File,
         bytes_max: u64,
     ) -> Result<Bytes, FileError> {
+        if let Some(id) = visitor::uploaded(file) {
+            return visitor::load(&*self.store, id, bytes_max).await;
+        }
         let gone = || FileError::Gone { why: format!("no provider named {:?}", chat.channel) };
         let provider = self.providers.get(&chat.channel).ok_or_else(gone)?;
         provider.load_file(chat, file, bytes_max).await

@@ -5,6 +5,7 @@
 //! | `connection` | requests and their answers |
 //! | `session_updates` | what happens to a session, with everything that its bot reads of it |
 //! | `files` | files, one request each |
+//! | `previews` | the previews of streamed answers, on a second connection |
 //!
 //! Permit requests are also separate requests, which this file relays to the leader.
 //!
@@ -14,6 +15,7 @@
 
 mod connection;
 mod files;
+mod previews;
 mod session_updates;
 
 use std::sync::Arc;
@@ -52,6 +54,7 @@ pub(super) fn router(group: Arc<dyn Group>, stop: CancellationToken) -> Router {
     let all = format!("{}/files/{{prefix}}", wire::PATH);
     Router::new()
         .route(wire::PATH, post(connect))
+        .route(crate::remote::previews::PATH, post(previews::exchange))
         .route(&one, get(files::load).put(files::keep))
         .route(&all, post(files::tend))
         .route(&format!("{}/permits/{{session}}/{{timeout_ms}}", wire::PATH), post(permit))

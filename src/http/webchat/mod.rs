@@ -11,24 +11,33 @@
 //!   buffers one reply at a time, however slowly the client reads.
 //! - The page discovers other nodes with `GET webchat/nodes`. CORS allows only their origins to use
 //!   this node's stream and webhook.
-//! - The page is a single file. It loads nothing else except media that the bot sends, and never
-//!   interprets message text as HTML.
+//! - The page is a single document. It loads nothing else except media that the bot sends. The only
+//!   HTML that it inserts is Markdown rendered by [`Content::to_html`](crate::Content::to_html).
+//! - Previews of streamed answers are not stored. They reach the page on any node, and the final
+//!   reply replaces them.
 
+mod document;
+mod draft;
+mod input;
+mod listing;
+mod live;
 pub(crate) mod origins;
 
 use std::convert::Infallible;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{OriginalUri, Query, State};
-use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, X_CONTENT_TYPE_OPTIONS};
+use axum::http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+};
 use axum::http::{HeaderMap, Method, Uri, header};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use futures_util::stream;
-use futures_util::stream::{Stream, StreamExt};
+use futures_util::stream::{self, StreamExt};
 use serde::Deserialize;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -38,21 +47,17 @@ use super::descriptors;
 use super::error::ApiError;
 use super::gate::Gate;
 use super::response_budget::ResponseBudget;
-use crate::provider::webchat::{CHANNEL, Grant};
-use crate::provider::{ChatAccess, ContentBody, Link, addressed, bearer, read_page};
-use crate::store::{OutboxEntry, Store};
+use crate::bot::Bot;
+use crate::provider::webchat::{CHANNEL, ChatPage};
+use crate::provider::{ChatAccess, Link};
+use crate::store::Store;
 use crate::types::ChatKey;
+use listing::SOMETHING;
 
 pub use origins::{Origin, OriginError};
 
-/// The page.
-const PAGE: &str = include_str!("page.html");
-
 /// How often a silent stream says that it lives. The page goes elsewhere after three missed.
 const PING_EVERY: Duration = Duration::from_secs(4);
-
-/// Browsers do not hand on an event without data.
-const SOMETHING: &str = "-";
 
 /// Options for serving the chat page.
 #[derive(Clone)]
@@ -83,23 +88,46 @@ impl End {
     }
 }
 
-#[derive(Clone)]
 struct Chat {
     store: Arc<dyn Store>,
     channel: Arc<str>,
-    nodes: Arc<[Origin]>,
+    nodes: Vec<Origin>,
     end: End,
     pages: Gate,
     access: ChatAccess,
     unread: ResponseBudget,
+    page: ChatPage,
+    /// Whether the routes of [`input`] are served.
+    has_input: bool,
+    stores_conversations: bool,
+}
+
+impl Chat {
+    fn new(store: Arc<dyn Store>, options: Options, pages: Gate, access: ChatAccess) -> Self {
+        let Options { channel, nodes, stop } = options;
+        // Only the page's own channel has identities.
+        let channel = if access == ChatAccess::Signed { CHANNEL.to_owned() } else { channel };
+        Self {
+            store,
+            channel: channel.into(),
+            nodes,
+            end: End::Listener(stop),
+            pages,
+            access,
+            unread: ResponseBudget::default(),
+            page: ChatPage::new(),
+            has_input: false,
+            stores_conversations: false,
+        }
+    }
 }
 
 /// Returns the router for `/`, `/chat`, `/webchat/events` and `/webchat/nodes`. Open pages may use
 /// at most half of the process's current file descriptor limit.
 ///
-/// This router serves the page with [open](ChatAccess::Open) access. To apply the access mode of a
-/// bot's provider, use [`Bot::router`](crate::Bot::router) or
-/// [`public::router`](super::public::router).
+/// This router serves the page with [open](ChatAccess::Open) access, and without a stop button,
+/// uploads or a stored list of the visitor's messages. To have those, and the access mode of a bot's
+/// provider, use [`Bot::router`] or [`public::router`](super::public::router).
 pub fn router<S: Clone + Send + Sync + 'static>(
     store: Arc<dyn Store>,
     options: Options,
@@ -117,60 +145,47 @@ pub fn router_within<S: Clone + Send + Sync + 'static>(
     options: Options,
     pages: Gate,
 ) -> Router<S> {
-    router_with(store, options, pages, ChatAccess::Open)
+    routes(Chat::new(store, options, pages, ChatAccess::Open), None)
 }
 
-/// Like [`router_within`], in the given access mode.
+/// Like [`router_within`], for a bot and in the given access mode.
 pub(crate) fn router_with<S: Clone + Send + Sync + 'static>(
-    store: Arc<dyn Store>,
+    bot: &Bot,
     options: Options,
     pages: Gate,
     access: ChatAccess,
 ) -> Router<S> {
-    let Options { channel, nodes, stop } = options;
-    // Only the page's own channel has identities.
-    let channel = if access == ChatAccess::Signed { CHANNEL.to_owned() } else { channel };
-    let end = End::Listener(stop);
-    routes(Chat {
-        store,
-        channel: channel.into(),
-        nodes: nodes.into(),
-        end,
-        pages,
-        access,
-        unread: ResponseBudget::default(),
-    })
+    routes(Chat::new(bot.store(), options, pages, access), Some(bot))
 }
 
 /// As [`router`], for a program that mounts the page: it knows no other node, and its streams end
 /// with the bot.
 pub(super) fn mounted<S: Clone + Send + Sync + 'static>(
-    store: Arc<dyn Store>,
+    bot: &Bot,
     access: ChatAccess,
-    bot: Link,
 ) -> Router<S> {
-    let (nodes, end, pages) = (Arc::default(), End::Bot(bot), usual_pages());
-    routes(Chat {
-        store,
-        channel: CHANNEL.into(),
-        nodes,
-        end,
-        pages,
-        access,
-        unread: ResponseBudget::default(),
-    })
+    let options =
+        Options { channel: CHANNEL.to_owned(), nodes: Vec::new(), stop: CancellationToken::new() };
+    let chat = Chat::new(bot.store(), options, usual_pages(), access);
+    routes(Chat { end: End::Bot(bot.link()), ..chat }, Some(bot))
 }
 
-fn routes<S: Clone + Send + Sync + 'static>(chat: Chat) -> Router<S> {
+fn routes<S: Clone + Send + Sync + 'static>(mut chat: Chat, bot: Option<&Bot>) -> Router<S> {
     if chat.access == ChatAccess::Off {
         return Router::new();
     }
+    let input = bot.and_then(|bot| input::router(bot, &chat.channel, chat.access));
+    chat.has_input = input.is_some();
+    chat.page = bot.map(Bot::chat_page).cloned().unwrap_or_default();
+    chat.stores_conversations = bot.is_some_and(Bot::stores_conversations);
     Router::new()
         .route("/", get(page))
         .route("/chat", get(page))
+        .route("/webchat/embed.js", get(embed))
         .route("/webchat/events", get(events))
         .route("/webchat/nodes", get(nodes))
-        .with_state(chat)
+        .with_state(Arc::new(chat))
+        .merge(input.unwrap_or_default())
 }
 
 /// Returns a CORS layer that lets chat pages served by `nodes` use this node.
@@ -186,25 +201,33 @@ pub fn cors(nodes: Vec<Origin>) -> CorsLayer {
         .max_age(Duration::from_secs(600))
 }
 
-async fn page(State(chat): State<Chat>, inner: Uri, OriginalUri(asked): OriginalUri) -> Response {
+async fn page(
+    State(chat): State<Arc<Chat>>,
+    inner: Uri,
+    OriginalUri(asked): OriginalUri,
+) -> Response {
     // The page looks for its stream beside itself. Mounted at `/bot` it is served there too, and
     // beside that is the program that mounts it.
     if inner.path() == "/" && !asked.path().ends_with('/') {
         return Redirect::temporary(&below(&asked)).into_response();
     }
-    let others: String =
-        chat.nodes.iter().flat_map(Origin::spellings).map(|url| format!(" {url}")).collect();
-    let policy = format!(
-        "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
-         img-src 'self' data: https: http:; media-src 'self' https: http:; connect-src 'self'{others}; base-uri 'none'; form-action 'none'"
-    );
     let headers = [
-        (CONTENT_SECURITY_POLICY, policy),
+        (CONTENT_SECURITY_POLICY, document::policy(&chat.page, &chat.nodes)),
         (X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
         (CACHE_CONTROL, "no-cache".to_owned()),
+        // The address can contain the chat's id.
+        (REFERRER_POLICY, "strict-origin".to_owned()),
     ];
-    let page = PAGE.replacen("{access}", &chat.access.to_string(), 1);
-    (headers, Html(page)).into_response()
+    (headers, Html(document::html(&chat.page, chat.access))).into_response()
+}
+
+async fn embed() -> impl IntoResponse {
+    let headers = [
+        (CONTENT_TYPE, "text/javascript; charset=utf-8"),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (CACHE_CONTROL, "max-age=300"),
+    ];
+    (headers, document::EMBED)
 }
 
 /// `chat` below this address, told from there: a proxy in front may have taken off the beginning of
@@ -215,9 +238,14 @@ fn below(asked: &Uri) -> String {
     format!("./{name}/chat{query}")
 }
 
-async fn nodes(State(chat): State<Chat>) -> impl IntoResponse {
+async fn nodes(State(chat): State<Arc<Chat>>) -> impl IntoResponse {
     let nodes: Vec<String> = chat.nodes.iter().map(Origin::to_string).collect();
-    Json(json!({ "channel": &*chat.channel, "nodes": nodes, "access": chat.access.to_string() }))
+    let access = chat.access.to_string();
+    let upload_bytes = if chat.has_input { chat.page.upload_bytes } else { 0 };
+    Json(json!({
+        "channel": &*chat.channel, "nodes": nodes, "access": access,
+        "input": chat.has_input, "upload_bytes": upload_bytes,
+    }))
 }
 
 #[derive(Debug, Deserialize)]
@@ -227,83 +255,48 @@ struct Subscribe {
     after: u64,
     /// For clients that cannot set headers, such as `EventSource`.
     token: Option<String>,
+    /// Any value but 0 requests the events of [`live`].
+    #[serde(default)]
+    live: u8,
+    #[serde(default)]
+    after_message: u64,
 }
 
 /// `GET /webchat/events?chat=C&after=N`: the replies of the chat with a number above `after`, those
 /// there are and those to come. A browser that reconnects by itself says the last one it had in
 /// `Last-Event-ID`, which then counts.
 async fn events(
-    State(chat): State<Chat>,
+    State(chat): State<Arc<Chat>>,
     query: Result<Query<Subscribe>, axum::extract::rejection::QueryRejection>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let Query(Subscribe { chat: name, after, token }) =
-        query.map_err(|error| ApiError::Query { why: error.body_text() })?;
+    let Subscribe { chat: name, after, token, live, after_message } = input::query(query)?;
     let key = ChatKey::new(&*chat.channel, name);
     key.check()?;
-    if &*chat.channel == CHANNEL {
-        let header = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-        let token = header.and_then(bearer).or(token.as_deref());
-        let grant = Grant::of(token, chat.access, &*chat.store).await;
-        if let Err(response) = grant.and_then(|grant| grant.check(&key.chat, None)) {
-            return super::public::respond(response);
-        }
+    let credentials = (&headers, token.as_deref());
+    if let Err(response) = input::authorize(&*chat.store, chat.access, credentials, &key).await {
+        return super::public::respond(response);
     }
     let resumed = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
     let after = resumed.map_or(after, |resumed: u64| resumed.max(after));
     let crowded = ApiError::Crowded { what: "open chat pages", max: chat.pages.max() };
     let place = chat.pages.enter().ok_or(crowded)?;
-    let replies = replies(chat.store, key.to_string(), after, chat.unread.clone());
+    let (store, unread) = (chat.store.clone(), chat.unread.clone());
+    let events = if live == 0 {
+        let replies = listing::entries(store, key.to_string(), after, unread.clone());
+        replies.filter_map(|entry| ready(entry.as_ref().map(listing::reply))).boxed()
+    } else {
+        let (after, stores_conversations) = ((after, after_message), chat.stores_conversations);
+        live::events(store, live::Start { chat: key, after, stores_conversations }, &unread).boxed()
+    };
     let hello = Event::default().event("hello").retry(Duration::from_millis(500)).data(SOMETHING);
-    let events = stream::once(async { Ok::<_, Infallible>(hello) }).chain(replies);
+    let events = stream::iter([hello]).chain(events).map(Ok::<_, Infallible>);
     // Taken until the stream is dropped with its connection.
     let events = events.inspect(move |_| _ = &place);
     let alive =
         KeepAlive::new().interval(PING_EVERY).event(Event::default().event("ping").data(SOMETHING));
-    let sse = Sse::new(events.take_until(chat.end.comes())).keep_alive(alive);
+    let sse = Sse::new(events.take_until(chat.end.clone().comes())).keep_alive(alive);
     // Proxies that gather output would hold replies back.
     let response = ([("x-accel-buffering", "no")], sse).into_response();
-    Ok(response
-        .map(|body| axum::body::Body::from_stream(chat.unread.stream(body.into_data_stream()))))
-}
-
-/// The replies after a number, for ever. Ends where the store cannot be read: the page asks again,
-/// here or elsewhere.
-fn replies(
-    store: Arc<dyn Store>,
-    chat: String,
-    after: u64,
-    unread: ResponseBudget,
-) -> impl Stream<Item = Result<Event, Infallible>> {
-    let pages = stream::unfold((store, chat, unread, after), |state| async move {
-        let (store, chat, unread, after) = state;
-        loop {
-            let page = read_page(&*store, &chat, after).await.ok()?;
-            let Some(last) = page.last().map(|entry| entry.number) else {
-                store.outbox_beyond(&chat, after).await.ok()?;
-                continue;
-            };
-            // A client that reads slowly holds the page, so the page counts against the budget.
-            let share = unread.reserve(page.iter().map(|entry| entry.body.len()).sum()).ok()?;
-            let events = page.into_iter().map(move |entry| {
-                let _held = &share;
-                Ok(event(&entry))
-            });
-            return Some((stream::iter(events), (store, chat, unread, last)));
-        }
-    });
-    pages.flatten()
-}
-
-fn event(entry: &OutboxEntry) -> Event {
-    let (_, _, content) = ContentBody::decode(&entry.body).into_parts();
-    let content = addressed(content);
-    // Strings, numbers and the JSON of a native form always serialise.
-    let mut data = serde_json::to_value(&content).unwrap_or_default();
-    data["number"] = entry.number.into();
-    data["id"] = entry.id.clone().into();
-    data["in_reply_to"] = entry.in_reply_to.clone().into();
-    data["fence"] = entry.fence.into();
-    data["turn_seq"] = entry.turn_seq.into();
-    Event::default().id(entry.number.to_string()).event("reply").data(data.to_string())
+    Ok(response.map(|body| axum::body::Body::from_stream(unread.stream(body.into_data_stream()))))
 }

@@ -99,6 +99,10 @@ impl Webhook for GuardedWebchat {
         }
     }
 
+    fn serves_page(&self) -> bool {
+        true
+    }
+
     fn exposure(&self) -> Option<String> {
         let warning = "the chat page is open: anyone who knows a chat id can read and write that chat; set \
                        webchat = \"signed\" or \"off\" (in code: Webchat::with_access)";

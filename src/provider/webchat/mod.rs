@@ -7,6 +7,8 @@
 
 mod guarded;
 mod identity;
+mod options;
+pub(crate) mod visitor;
 
 use std::sync::Arc;
 
@@ -23,6 +25,7 @@ use crate::types::{ChatAccess, ChatKey};
 
 pub use guarded::GuardedWebchat;
 pub(crate) use identity::Grant;
+pub use options::ChatPage;
 
 /// The provider's id, which is the `channel` in its chat keys.
 pub const CHANNEL: &str = "webchat";
@@ -77,6 +80,10 @@ impl Webhook for Webchat {
         store: &dyn Store,
     ) -> WebhookResponse {
         Self::with_access(ChatAccess::Open).handle(request, link, store).await
+    }
+
+    fn serves_page(&self) -> bool {
+        true
     }
 
     fn exposure(&self) -> Option<String> {

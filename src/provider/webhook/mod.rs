@@ -79,6 +79,7 @@ pub struct WebhookProvider {
     reply_list: ChatAccess,
     mapping: Option<Mapping>,
     files: Sources,
+    has_page: bool,
 }
 
 impl WebhookProvider {
@@ -95,7 +96,13 @@ impl WebhookProvider {
             reply_list: ChatAccess::Open,
             mapping: None,
             files: Sources::default(),
+            has_page: false,
         }
+    }
+
+    /// Makes this open webhook the provider of the chat page, as in the demo.
+    pub(crate) fn with_page(self) -> Self {
+        Self { has_page: true, ..self }
     }
 
     /// Requires `header` to contain the hexadecimal HMAC-SHA256 of the raw body, with or without a
@@ -249,6 +256,10 @@ impl Provider for WebhookProvider {
 
 #[async_trait]
 impl Webhook for WebhookProvider {
+    fn serves_page(&self) -> bool {
+        self.has_page
+    }
+
     fn exposure(&self) -> Option<String> {
         self.open_access()
     }

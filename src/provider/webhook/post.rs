@@ -199,27 +199,31 @@ pub(crate) async fn take_post_if(
     link: &Link,
     allow: impl FnOnce(&ChatKey) -> Result<(), WebhookResponse>,
 ) -> WebhookResponse {
-    let mut posted: FullPost = match decode(body) {
-        Ok(posted) => posted,
-        Err(response) => return response,
-    };
+    match parse_post(channel, body).and_then(|message| allow(&message.chat).map(|()| message)) {
+        Ok(message) => deliver_post(message, link).await,
+        Err(response) => response,
+    }
+}
+
+/// Parses a posted message. The error is the response.
+pub(crate) fn parse_post(channel: &str, body: &[u8]) -> Result<Message, WebhookResponse> {
+    let mut posted: FullPost = decode(body)?;
     let question = posted.choice.as_mut().and_then(|choice| choice.question.take());
     let received = posted.received();
-    let text = match posted.text(&received) {
-        Ok(text) => text,
-        Err(response) => return response,
-    };
+    let text = posted.text(&received)?;
     let mut chat = ChatKey::new(channel, posted.chat);
     chat.participant = posted.participant;
-    if let Err(response) = allow(&chat) {
-        return response;
-    }
     let mut message = Message::text(posted.id, chat, text);
     message.lang = posted.lang;
     let mut message = message.with_received(&received);
     if let Some(token) = question.filter(|token| !token.is_empty()) {
         message = message.with_question(&token);
     }
+    Ok(message)
+}
+
+/// Delivers a posted message, and returns the response.
+pub(crate) async fn deliver_post(message: Message, link: &Link) -> WebhookResponse {
     match link.deliver(vec![message]).await {
         Ok(delivered) => {
             let duplicate = delivered.first().is_some_and(|delivered| delivered.duplicate);

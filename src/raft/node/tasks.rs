@@ -17,6 +17,7 @@ use crate::raft::failover::{leader_watch, permits};
 use crate::raft::member::{Leader, Member};
 use crate::raft::membership::{bounds, change, versions};
 use crate::raft::storage::files::fatal;
+use crate::raft::transport::previews;
 use crate::raft::types::{Peer, StoredMembership};
 use crate::types::NodeId;
 
@@ -54,6 +55,7 @@ pub(crate) fn spawn(inner: &Arc<NodeState>, member: &Arc<Member>) {
         Box::pin(end_with_raft(member.clone())),
         Box::pin(dedupe_window::watch(member.clone())),
         Box::pin(inner.upkeep_of(member.clone()).run()),
+        Box::pin(previews::relay(inner.wakeups.previews().clone(), member.clone())),
         Box::pin(low_disk::watch(member.clone())),
         Box::pin(compaction::watch(member.clone(), inner.options.limits)),
         Box::pin(bootstrap::announce(inner.clone(), member.clone())),

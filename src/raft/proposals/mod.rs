@@ -35,7 +35,7 @@ pub(crate) mod routing;
 mod tests;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -46,7 +46,7 @@ use tokio_util::sync::CancellationToken;
 use super::types::Proposal;
 use crate::clock::{BootInstant, Clock};
 use crate::group::{ExecuteError, Unavailable};
-use crate::machine::{Batch, BatchReply, ClientId, Command, Machine, Reply};
+use crate::machine::{Authority, Batch, BatchReply, ClientId, Command, Machine, Reply};
 use crate::raft::timeline::{self, Stage};
 use alarm::Alarm;
 use lane::{BATCH_COMMANDS_MAX, Caller, Lane, Pending, Taken};
@@ -107,6 +107,8 @@ pub(crate) type ProposalResult = Result<Reply, ExecuteError>;
 pub(crate) struct Proposals {
     client: ClientId,
     lanes: Vec<Lane>,
+    /// The lane of the last admission.
+    admitting: AtomicUsize,
     /// The most commands that wait by their key, and the most that wait to renew or to end something: what
     /// sheds load ends no lease.
     waiting_max: usize,
@@ -127,7 +129,8 @@ impl Proposals {
         let lane =
             |number| Lane::new(if number == LEASE_LANE { Arc::default() } else { keyed.clone() });
         let lanes = Self::lane_numbers().map(lane).collect();
-        Self { client, lanes, waiting_max, alarm: Alarm::new(), clock, stop }
+        let admitting = AtomicUsize::new(0);
+        Self { client, lanes, admitting, waiting_max, alarm: Alarm::new(), clock, stop }
     }
 
     /// Queues a command and waits for its answer. `renewal` is the lease of what it renews.
@@ -158,7 +161,16 @@ impl Proposals {
         deadline: BootInstant,
     ) -> ProposalResult {
         let asked = self.clock.now();
-        let lane = &self.lanes[usize::from(lane_of(&command))];
+        let mut lane = usize::from(lane_of(&command));
+        match &command {
+            Command::Admit { .. } => self.admitting.store(lane, Relaxed),
+            // The chat page lists a message just before it is admitted. Nothing depends on the order of that write.
+            Command::Commit { by: Authority::Nobody, .. } if rides_until.is_some() => {
+                lane = self.admitting.load(Relaxed);
+            }
+            _ => {}
+        }
+        let lane = &self.lanes[lane];
         let (answer, answered) = oneshot::channel();
         let caller = Caller {
             answer: Some(answer),

@@ -5,6 +5,7 @@ pub(crate) mod append_stream;
 pub(crate) mod commit_notice;
 pub(crate) mod frames;
 pub(crate) mod peers;
+pub(crate) mod previews;
 pub(crate) mod raft_network;
 pub(crate) mod replication;
 pub(crate) mod request_error;

@@ -19,8 +19,9 @@ use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use super::rpc::{RpcRequest, RpcResult, answer, failed, has_room};
 use super::send_snapshot::STALL_MAX;
 use super::wire::{ReadIndex, Refusal, SnapshotStart};
-use super::{append_routes, append_stream};
+use super::{append_routes, append_stream, previews};
 use crate::codec::DECODE_BYTES_MAX;
+use crate::group::previews::MESSAGE_BYTES_MAX as PREVIEW_BYTES_MAX;
 use crate::machine::Command;
 use crate::raft::blobs::{census, exchange as blob_exchange};
 use crate::raft::failover::{exchange, leader_stream, permits};
@@ -59,6 +60,7 @@ pub(crate) fn routes() -> Router<Arc<NodeState>> {
             post(blob_exchange::blob).layer(limit(blob_exchange::MESSAGE_BYTES_MAX)),
         )
         .route(census::PATH, post(census::check_files).layer(limit(SMALL_BYTES_MAX)))
+        .route(previews::PATH, post(previews::receive).layer(limit(PREVIEW_BYTES_MAX)))
         .route("/raft/forward", post(forward).layer(limit(FORWARD_BYTES_MAX)))
         .route("/raft/snapshot", post(snapshot).layer(DefaultBodyLimit::disable()))
 }

@@ -1,0 +1,25 @@
+//! The builder's options for the chat page.
+
+use super::BotBuilder;
+use crate::bot::error::Fault;
+use crate::provider::webchat::ChatPage;
+
+impl BotBuilder {
+    /// Sets the title of the built-in chat page, the sites that may embed it, and whether it accepts files.
+    ///
+    /// On a node, the settings `webchat_title`, `webchat_embed` and `webchat_uploads` override these options. An invalid
+    /// option makes [`build`](Self::build) fail.
+    pub fn chat_page(mut self, page: ChatPage) -> Self {
+        self.page = page;
+        self
+    }
+
+    pub(crate) fn page_mut(&mut self) -> &mut ChatPage {
+        &mut self.page
+    }
+
+    pub(super) fn check_page(&self, faults: &mut Vec<Fault>) {
+        let fault = |(given, allowed)| Fault::Option { option: "chat_page", given, allowed };
+        faults.extend(self.page.faults().into_iter().map(fault));
+    }
+}
