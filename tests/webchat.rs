@@ -5,6 +5,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
+#[path = "webchat/assistant.rs"]
+mod assistant;
 #[path = "webchat/console.rs"]
 mod console;
 #[path = "webchat/mounted.rs"]
@@ -69,12 +71,25 @@ impl Driver {
     }
 
     async fn browser(&self) -> Client {
+        self.browser_with(json!({})).await
+    }
+
+    /// Opens a browser with further Chrome options.
+    async fn browser_with(&self, mut options: serde_json::Value) -> Client {
         let profile = format!("--user-data-dir={}", self._profile.path().display());
-        let options = json!({ "args": [
-            "--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run",
-            "--disable-background-networking", "--disable-component-update", "--disable-sync",
-            "--disable-dev-shm-usage", "--no-proxy-server", profile,
-        ]});
+        options["args"] = json!([
+            "--headless",
+            "--no-sandbox",
+            "--disable-gpu",
+            "--disable-quic",
+            "--no-first-run",
+            "--disable-background-networking",
+            "--disable-component-update",
+            "--disable-sync",
+            "--disable-dev-shm-usage",
+            "--no-proxy-server",
+            profile,
+        ]);
         let mut capabilities = Capabilities::new();
         capabilities.insert("goog:chromeOptions".to_owned(), options);
         ClientBuilder::new(HttpConnector::new())
@@ -221,7 +236,7 @@ async fn d4_the_page_goes_on_at_another_node_when_its_own_is_killed() {
     ]);
     assert_eq!(shown(&page).await, expected);
 
-    // A reload shows the same: own messages from the tab, replies from the group.
+    // A reload shows the same: both sides come from the cluster.
     page.refresh().await.unwrap();
     reply(&page, 5).await;
     assert_eq!(shown(&page).await, expected);

@@ -13,7 +13,7 @@ use botmesh::provider::{
     Batch, Capabilities, Closed, DeliverError, Delivery, Link, Provider, ProviderError, Receipt,
     ReceiptState, SendError, SendLease, SentId, StoredRows, Webhook, replies,
 };
-use botmesh::store::{Authority, Expect, Op, RowKey, Table, Taken};
+use botmesh::store::{Authority, Expect, Op, Outgoing, RowKey, Table, Taken};
 use botmesh::testing::{CoordinatorOptions, MemoryHub, ScriptedProvider, ScriptedUser};
 use botmesh::types::{ChatKey, Message};
 use botmesh::{Bot, Content, Convo, Next, Result, steps};
@@ -227,6 +227,11 @@ async fn use_every_feature(bot: &Bot, user: &ScriptedUser) -> Value {
         let (row, value) = (RowKey::new(Table::Chat, chat.to_string()), b"1".to_vec());
         let put = Op::Put { row, value, expect: Expect::Any, ttl_ms: None };
         bot.store().commit(Authority::Nobody, vec![put]).await.unwrap();
+        // Only the chat page writes this list.
+        let (id, in_reply_to, body) = ("m".to_owned(), String::new(), b"{}".to_vec());
+        let send = Outgoing { id, in_reply_to, body, turn_seq: 0, deliver: false, keep: 10 };
+        let list = Op::Send { chat: format!("botmesh.page:{}", digest(&chat.to_string())), send };
+        bot.store().commit(Authority::Nobody, vec![list]).await.unwrap();
         user.says("order").await;
         until("it is asked", || user.heard_texts().contains(&"Which size?".to_owned())).await;
         handle.signal(chat, "paid", true).key("payment-1").await.unwrap();

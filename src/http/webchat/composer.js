@@ -67,8 +67,9 @@ $("text").addEventListener("input", fitField);
 // A phone's keyboard stays open if the field keeps the focus.
 $("send").addEventListener("mousedown", (event) => event.preventDefault());
 
-$("stop").addEventListener("click", async () => {
-  if ($("stop").hasAttribute("aria-disabled")) return;
+$("stop").addEventListener("click", async ({ detail }) => {
+  // The button appears where the second half of a double click on "Send" lands.
+  if (detail > 1 || $("stop").hasAttribute("aria-disabled")) return;
   $("stop").setAttribute("aria-disabled", "true");
   await stopAnswer().catch((error) => showProblem("The answer was not stopped: " + error.message));
   $("stop").removeAttribute("aria-disabled");

@@ -166,7 +166,9 @@ function onEvent({ type, data }) {
       showState(true);
       return void learnNodes().catch(() => {});
     // An older node sends no `ready`.
-    case "ready": case "ping": return void (isReady = true);
+    case "ready": case "ping":
+      isReady = true;
+      return saveUnlisted();
     case "reply": return onReply(JSON.parse(data));
     case "preview": return onPreview(JSON.parse(data));
     case "question": return void (openQuestion = JSON.parse(data).open);
