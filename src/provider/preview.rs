@@ -35,7 +35,6 @@ pub struct Preview<'a> {
     /// preview has no text, and may arrive before or after the final reply.
     pub is_finished: bool,
     /// The bot's store, through which the chat page reaches other nodes.
-    #[allow(dead_code, reason = "only the chat page reads it")]
     pub(crate) store: &'a dyn Store,
 }
 

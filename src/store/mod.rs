@@ -34,6 +34,7 @@ use crate::clock::BootInstant;
 use crate::coordinator::{Lead, Turn};
 use crate::types::{ChatKey, Fence, Incarnation, Prefix, Revision, TicketId};
 
+pub(crate) use crate::group::previews;
 pub use ext::{StoreExt, UpdateError};
 pub(crate) use files::file_room;
 pub(crate) use group::user_key;

@@ -1,21 +1,22 @@
 //! The chat page's provider with a chosen [`ChatAccess`], and the routes of its webhook.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 
 use super::identity::{self, Grant};
-use super::{CHANNEL, Webchat};
+use super::{CHANNEL, Webchat, previews};
 use crate::content::Platform;
 use crate::provider::reply::FILES;
 use crate::provider::webhook::files;
 use crate::provider::webhook::post::{ErrorBody, json, take_post_if};
 use crate::provider::{
-    Capabilities, Closed, Delivery, Link, Provider, ProviderError, SendError, SentId, Webhook,
-    WebhookRequest, WebhookResponse,
+    Capabilities, Closed, Delivery, Link, Preview, Provider, ProviderError, SendError, SentId,
+    Webhook, WebhookRequest, WebhookResponse,
 };
 use crate::store::Store;
-use crate::types::ChatAccess;
+use crate::types::{ChatAccess, ChatKey};
 
 /// The chat page's provider, as returned by [`Webchat::with_access`].
 #[derive(Debug, Clone, Copy)]
@@ -61,6 +62,15 @@ impl Provider for GuardedWebchat {
 
     fn platform(&self) -> Platform {
         Webchat.platform()
+    }
+
+    fn preview_interval(&self, _chat: &ChatKey) -> Option<Duration> {
+        Some(previews::INTERVAL)
+    }
+
+    async fn preview(&self, preview: &Preview<'_>) -> Result<(), SendError> {
+        previews::publish(preview);
+        Ok(())
     }
 
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {

@@ -8,15 +8,17 @@
 mod guarded;
 mod identity;
 mod options;
+pub(crate) mod previews;
 pub(crate) mod visitor;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 
 use super::link::Link;
 use super::{
-    Capabilities, Closed, Delivery, Provider, ProviderError, SendError, SentId, Webhook,
+    Capabilities, Closed, Delivery, Preview, Provider, ProviderError, SendError, SentId, Webhook,
     WebhookRequest, WebhookResponse,
 };
 use crate::content::Platform;
@@ -64,6 +66,15 @@ impl Provider for Webchat {
 
     fn platform(&self) -> Platform {
         Platform::program("the chat page").echoes_button_ids()
+    }
+
+    fn preview_interval(&self, _chat: &ChatKey) -> Option<Duration> {
+        Some(previews::INTERVAL)
+    }
+
+    async fn preview(&self, preview: &Preview<'_>) -> Result<(), SendError> {
+        previews::publish(preview);
+        Ok(())
     }
 
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {

@@ -35,10 +35,12 @@ use super::link::Link;
 use super::reply::FILES;
 use super::signature::Secret;
 use super::{
-    BodyStream, Capabilities, Closed, DeliverError, Delivery, FileError, Provider, ProviderError,
-    ReplyList, SendError, SendLease, SentId, Webhook, WebhookRequest, WebhookResponse,
+    BodyStream, Capabilities, Closed, DeliverError, Delivery, FileError, Preview, Provider,
+    ProviderError, ReplyList, SendError, SendLease, SentId, Webhook, WebhookRequest,
+    WebhookResponse,
 };
 use crate::content::{Content, File, Platform};
+use crate::provider::webchat::previews;
 use crate::store::Store;
 use crate::types::{ChatAccess, ChatKey};
 
@@ -247,6 +249,15 @@ impl Provider for WebhookProvider {
         bytes_max: u64,
     ) -> Result<Bytes, FileError> {
         self.files.load(&self.id, &file.id, bytes_max).await
+    }
+
+    fn preview_interval(&self, _chat: &ChatKey) -> Option<Duration> {
+        self.has_page.then_some(previews::INTERVAL)
+    }
+
+    async fn preview(&self, preview: &Preview<'_>) -> Result<(), SendError> {
+        previews::publish(preview);
+        Ok(())
     }
 
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {
