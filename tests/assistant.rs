@@ -6,3 +6,5 @@
 mod markdown;
 #[path = "assistant/markdown_platforms.rs"]
 mod markdown_platforms;
+#[path = "assistant/page.rs"]
+mod page;

@@ -255,7 +255,8 @@ async fn ap6_uploads_are_off_by_default_limited_and_readable_by_a_handler() {
     let site = Site::start(assistant().0.provider(Webchat)).await;
     assert_eq!(site.post("/webchat/files?chat=ann", "x").await.1["error"], "uploads_off");
 
-    let site = Site::start(assistant().0.provider(Webchat).chat_page(ChatPage::new().uploads(8))).await;
+    let site =
+        Site::start(assistant().0.provider(Webchat).chat_page(ChatPage::new().uploads(8))).await;
     assert_eq!(site.post("/webchat/files?chat=ann", "123456789").await.0, 413);
     assert_eq!(site.post("/webchat/files?chat=ann", "").await.1["error"], "empty_file");
     let id = site.post("/webchat/files?chat=ann", "%PDF-1.4").await.1["id"].clone();
