@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue fails")]
 
+#[path = "assistant/gather.rs"]
+mod gather;
 #[path = "assistant/markdown.rs"]
 mod markdown;
 #[path = "assistant/markdown_platforms.rs"]

@@ -4,7 +4,7 @@
 
 use super::row_kinds::AMENDMENTS;
 use super::{Expect, Op};
-use crate::types::{RowKey, Table, TicketId};
+use crate::types::{RowKey, TicketId};
 
 pub(super) const WHAT: &str = "reading a chat's queue";
 
@@ -22,6 +22,6 @@ impl Op {
 
 /// Returns the ticket if `row` stands for a journaled message.
 pub(super) fn amended(row: &RowKey) -> Option<TicketId> {
-    let number = row.key.strip_prefix(AMENDMENTS.prefix()).filter(|_| row.table == Table::Kv)?;
-    number.parse().ok().map(TicketId)
+    let number: u64 = row.key.strip_prefix(AMENDMENTS.prefix())?.parse().ok()?;
+    (*row == AMENDMENTS.row(number)).then_some(TicketId(number))
 }

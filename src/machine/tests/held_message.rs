@@ -63,3 +63,38 @@ fn q6_a_message_that_is_given_up_is_a_dead_letter_at_once() {
     assert_eq!(granted(&kit, second).0, a, "the chat goes on");
     kit.machine.check_invariants();
 }
+
+#[test]
+fn ag2_the_holder_amends_only_its_own_queue_and_only_before_its_release() {
+    let mut kit = Kit::new();
+    let (a, b) = (kit.replica("a"), kit.replica("b"));
+    let [first, second, third] =
+        [(a, "1"), (b, "2"), (b, "3")].map(|(session, id)| kit.fresh(session, id, "demo:ann").0);
+    let (other, _) = kit.fresh(a, "4", "demo:bob");
+    let amend = |ticket| Op::Amend { prefix: p(), ticket, body: Some(b"both".to_vec()) };
+    let remove = |ticket| Op::Amend { prefix: p(), ticket, body: None };
+    let end = vec![
+        Op::Acknowledge { prefix: p(), ticket: first },
+        Op::Release { prefix: p(), ticket: first },
+    ];
+    for ops in [
+        vec![amend(other)],
+        vec![remove(first)],
+        vec![remove(second), amend(second)],
+        [end.clone(), vec![remove(second)]].concat(),
+    ] {
+        assert!(matches!(as_holder(&mut kit, first, ops), Reply::Refused(Refusal::Fenced { .. })));
+    }
+    let ops = [vec![remove(second), amend(third)], end].concat();
+    assert!(matches!(as_holder(&mut kit, first, ops), Reply::Committed(_)));
+    assert_eq!(granted(&kit, third).0, b);
+    assert_eq!(kit.machine.journal(&p(), third).unwrap().body, b"both");
+    kit.machine.check_invariants();
+}
+
+#[test]
+fn m5_the_encoding_of_an_amendment_never_changes() {
+    let amend = Op::Amend { prefix: p(), ticket: TicketId(5), body: Some(vec![7]) };
+    assert_eq!(crate::machine::encoding::encode(&amend), [11, 1, b'p', 5, 1, 1, 7]);
+    assert_eq!(amend.level(), 11);
+}
