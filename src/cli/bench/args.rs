@@ -26,6 +26,8 @@ pub(crate) enum Measurement {
     Turns(TurnsArgs),
     /// Measure the cost of recorded calls and of waits with a timeout
     Steps(StepsArgs),
+    /// Measure the latency, log entries, memory use and failover of streamed answers
+    Stream(StreamArgs),
     /// Measure memory use and backup, restore, restart and join times with many chats
     Size(SizeArgs),
     /// Run one node of a benchmark cluster
@@ -170,6 +172,25 @@ pub(crate) struct StepsArgs {
     pub(crate) output: OutputArgs,
 }
 
+/// `bench stream`.
+#[derive(Debug, Args)]
+pub(crate) struct StreamArgs {
+    /// Number of concurrent answers, each with an open chat page
+    #[arg(long, default_value_t = 2_000, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=15_000))]
+    pub(crate) streams: u32,
+    /// Duration of each concurrent answer in seconds
+    #[arg(long, default_value_t = 20, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=300))]
+    pub(crate) seconds: u32,
+    /// Number of answers for which the first preview and the stop are timed
+    #[arg(long, default_value_t = 100, value_name = "N")]
+    pub(crate) runs: u32,
+    /// Number of failovers to measure
+    #[arg(long, default_value_t = 10, value_name = "N")]
+    pub(crate) kills: u32,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
 /// `bench size`.
 #[derive(Debug, Args)]
 pub(crate) struct SizeArgs {
@@ -208,6 +229,9 @@ pub(crate) struct MemberArgs {
     /// How long each handler sleeps
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(crate) handlers_sleep: Option<Duration>,
+    /// Stream answers from a simulated model
+    #[arg(long)]
+    pub(crate) streams: bool,
     #[command(flatten)]
     pub(crate) run: RunArgs,
 }

@@ -65,6 +65,7 @@ struct Member {
     arguments: Vec<String>,
     dir: PathBuf,
     cluster: HostPort,
+    public: HostPort,
     client: Client,
     supervisor: Option<Child>,
     /// Supervisors of processes that were replaced before they had told of the death.
@@ -170,7 +171,8 @@ impl Group {
             let (dir, cluster) = (group.root.join(name(node)), clusters[node].clone());
             let client = Client::with(cluster.clone(), group.secret.clone(), group.tls.clone());
             let (supervisor, former) = (None, Vec::new());
-            let member = Member { arguments, dir, cluster, client, supervisor, former };
+            let public = publics[node].clone();
+            let member = Member { arguments, dir, cluster, public, client, supervisor, former };
             group.members.push(member);
             group.spawn(node)?;
         }
@@ -223,6 +225,16 @@ impl Group {
     /// Its webhooks.
     pub(crate) fn doors(&self) -> &Doors {
         &self.doors
+    }
+
+    /// Returns a node's public listener.
+    pub(crate) fn public(&self, node: usize) -> &HostPort {
+        &self.members[node].public
+    }
+
+    /// Returns the process id of a node's bot.
+    pub(crate) fn pid(&self, node: usize) -> Result<u32, Failure> {
+        Ok(self.members[node].pid()?.as_raw_nonzero().get().unsigned_abs())
     }
 
     /// Its cluster listeners.

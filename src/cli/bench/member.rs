@@ -47,7 +47,7 @@ pub(crate) fn run(settings: &Settings, layers: &Layers, args: &MemberArgs) -> Re
         args.poll.as_ref().filter(|_| args.telegram).map(|url| {
             crate::provider::telegram::Telegram::new(TRANSPORT, "1:bench").base_url(url)
         });
-    let sleep = args.handlers_sleep;
+    let (sleep, streams) = (args.handlers_sleep, args.streams);
     let sink = match &settings.reply_url {
         Some(url) => Some((client()?, url.clone())),
         None => None,
@@ -61,6 +61,7 @@ pub(crate) fn run(settings: &Settings, layers: &Layers, args: &MemberArgs) -> Re
                 None => bot,
             };
             let bot = match sleep {
+                None if streams => super::stream::bot::streaming(bot),
                 None => demo::flows(bot),
                 Some(sleep) => sleeping(bot, sleep),
             };

@@ -11,6 +11,7 @@
 //! | `webhook` | how soon a message is taken while handlers sleep |
 //! | `turns` | throughput, latency, and where the time of a commit goes |
 //! | `steps` | what recorded calls and waits with a timeout cost |
+//! | `stream` | the latency, log entries, memory and failover of streamed answers |
 //! | `size` | what many chats cost in memory, and in the time of backups, restarts and joins |
 //! | `member` | nothing: it is what the groups of the others are made of |
 
@@ -30,6 +31,7 @@ pub(crate) mod plot;
 pub(crate) mod relay;
 pub(crate) mod report;
 pub(crate) mod sink;
+pub(crate) mod stream;
 pub(crate) mod suspicions;
 pub(crate) mod webhook;
 
@@ -63,6 +65,7 @@ pub(crate) fn bench(
         Measurement::Steps(args) => {
             as_a_node(embedded::steps::run(&program()?, settings.tls, args), &args.output)
         }
+        Measurement::Stream(args) => as_a_node(stream::run(&program()?, args), &args.output),
         Measurement::Size(args) => {
             as_a_node(embedded::size::run(&program()?, settings.tls, args), &args.output)
         }

@@ -9,7 +9,7 @@ mod cpu;
 mod limits;
 mod load;
 mod messages;
-mod process;
+pub(super) mod process;
 mod reminders;
 pub(crate) mod size;
 mod spread;

@@ -9,7 +9,7 @@ use super::Fault;
 const TICK_US: f64 = 10_000.0;
 
 /// Resident memory.
-pub(super) fn resident_mib(pid: u32) -> Result<f64, Fault> {
+pub(crate) fn resident_mib(pid: u32) -> Result<f64, Fault> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kib = line.and_then(|line| line.split_ascii_whitespace().next()).ok_or("no VmRSS")?;
