@@ -1,6 +1,10 @@
-//! The demo bot: takes an order in four questions, shows a menu on `/menu`, and echoes every other
-//! message.
+//! The demo bot: takes an order in four questions, shows a menu on `/menu`, streams an answer on
+//! `/stream`, and echoes every other message.
 
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
 use crate::bot::{
@@ -84,11 +88,43 @@ async fn menu(ctx: &mut Ctx) -> Result {
     Ok(ctx.reply(menu.caption("Our menu").buttons(["order"])).await?)
 }
 
+/// The time between two words of the streamed answer, which leaves a reader time to kill its process.
+const WORD_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Streams a fixed text in place of a language model. The process ids in the text make a failover visible.
+async fn stream_answer(ctx: &mut Ctx) -> Result {
+    let writer = std::process::id();
+    let first = ctx.once("first-writer", async |_| Ok::<_, Infallible>(writer)).await?;
+    let opening = if first == writer {
+        format!("Process **{writer}** is writing this answer. Kill it now: `kill -9 {writer}`")
+    } else {
+        format!("Process **{writer}** has taken over this answer from process **{first}**.")
+    };
+    let text = format!(
+        "{opening}\n\n\
+         If a node fails in the middle of an answer:\n\n\
+         1. Another node runs the handler again.\n\
+         2. Each *recorded call* returns its stored result, so a refund or a booking is not repeated.\n\
+         3. The new answer replaces the unfinished one **in the same message**.\n\n\
+         The words that you see while the answer grows are only previews. The cluster stores the final \
+         text once, on a majority of its nodes, and needs no database to do so.\n\n\
+         To end an answer early, press the stop button or send `stop`."
+    );
+    let words = stream::iter(text.split_inclusive(' ').map(str::to_owned).collect::<Vec<_>>());
+    let words = words.then(|word| async {
+        tokio::time::sleep(WORD_INTERVAL).await;
+        Ok::<_, Infallible>(word)
+    });
+    ctx.stream("answer", async |_| Ok::<_, Infallible>(words)).await?;
+    Ok(())
+}
+
 /// Adds the demo's flow and handlers to a bot. They work with any provider.
 pub fn flows(bot: BotBuilder) -> BotBuilder {
     bot.flow(Flow::new(ORDER, order).persistent().cancel_on("cancel", "Cancelled."))
         .on("order", begin)
         .command("menu", menu)
+        .on(Route::Command("stream".into()).stop_on("stop"), stream_answer)
         .on(Route::Any, echo)
 }
 
