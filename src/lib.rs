@@ -213,6 +213,8 @@ mod manual {
     mod readme {}
     #[doc = include_str!("../docs/guide/answers.md")]
     mod answers {}
+    #[doc = include_str!("../docs/guide/assistants.md")]
+    mod assistants {}
     #[doc = include_str!("../docs/guide/attachments.md")]
     mod attachments {}
     #[doc = include_str!("../docs/guide/conversations.md")]

@@ -1,4 +1,5 @@
-//! The bot of every example passes a crash test. `first_bot` and `payment` contain their own.
+//! The bot of every example passes a crash test. `first_bot` and `payment` contain their own, and that of `assistant`
+//! is in `tests/assistant/shop.rs`.
 
 #![allow(dead_code, reason = "the `main` function of an example is not called here")]
 
