@@ -133,6 +133,15 @@ async fn ag6_a_stop_with_nothing_running_affects_no_later_answer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn ag6_a_stop_during_the_quiet_period_stops_only_the_batch_before_it() {
+    let world = World::new();
+    let a = world.start(assistant).await;
+    say_all(&a.ann, &["1", "2", "stop", "3"]).await;
+    hear_all(&a.ann, &["Stopped.", "about 3"]).await;
+    assert_eq!(world.probe.seen(), ["3"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn ag6_neither_a_post_nor_another_participant_stops_an_answer() {
     let world = World::new();
     let a = world.start(assistant).await;
