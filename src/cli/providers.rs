@@ -82,12 +82,16 @@ fn telegram(table: &mut ProviderTable) -> Made {
     if let Some(messages) = per_second(table)? {
         telegram = telegram.per_second(messages);
     }
-    match table.take("channel_posts")?.as_deref() {
-        None | Some("false") => {}
-        Some("true") => telegram = telegram.channel_posts(),
-        Some(other) => {
-            return Err(table.fault(format!("`channel_posts` is {other:?}; use true or false")));
-        }
+    let mut is_on = |name: &'static str| match table.take(name)?.as_deref() {
+        None | Some("false") => Ok(false),
+        Some("true") => Ok(true),
+        Some(other) => Err(table.fault(format!("`{name}` is {other:?}; use true or false"))),
+    };
+    if is_on("channel_posts")? {
+        telegram = telegram.channel_posts();
+    }
+    if is_on("drafts")? {
+        telegram = telegram.drafts();
     }
     if let Some(url) = table.take_nonempty("webhook")? {
         telegram = telegram.webhook(url, Secret::new(table.need("secret")?));

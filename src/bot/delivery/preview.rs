@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::send::{lost, may_send_until};
+use super::send::{lease_of, lost};
 use crate::bot::services::Services;
 use crate::bot::services::gate::{Blocked, Permit, Place};
 use crate::content::Content;
 use crate::coordinator::Turn;
-use crate::provider::{Delivery, Priority, Provider, SendError, SendLease, Until, room};
+use crate::provider::{Delivery, Priority, Provider, SendError, SendLease, room};
 use crate::store::StoreError;
 use crate::types::Message;
 
@@ -70,15 +70,14 @@ impl Target<'_> {
         if let Err(reason) = self.turn.check() {
             return Err(SendError::Transport { why: format!("the turn was lost ({reason:?})") });
         }
-        let (shared, own_name) = (services.clone(), name.to_owned());
-        let until: Arc<Until> = Arc::new(move || may_send_until(&shared, &own_name, me));
+        let (permit, until) = (services.permit(me), lease_of(services, name, me));
         let unknown = |why: &str| Err(SendError::OutcomeUnknown { why: why.to_owned() });
+        let calling = std::pin::pin!(call(SendLease::new(&until)));
         let sent = tokio::select! {
             biased;
             () = lost(services, name, me) => unknown("this replica lost its lease while sending"),
-            sent = call(SendLease::new(&until)) => sent,
-            () = services.clock.sleep_until(services.clock.now() + TIMEOUT) => {
-                unknown("the preview timed out")
+            sent = permit.gate_within(&*services.clock, TIMEOUT, calling) => {
+                sent.unwrap_or_else(|| unknown("the preview timed out"))
             }
         };
         let (chat, now) = (&self.message.chat, services.clock.now());

@@ -76,7 +76,7 @@ pub(crate) fn ask_under(
 }
 
 /// Until when this session may send by a provider, as far as is known now; `None` once it may not.
-pub(super) fn may_send_until(
+fn may_send_until(
     services: &Services,
     provider: &str,
     me: Incarnation,
@@ -85,6 +85,15 @@ pub(super) fn may_send_until(
         return None;
     }
     services.coordinator.valid_until(me).filter(|until| services.clock.now() < *until)
+}
+
+/// Returns the check behind a [`SendLease`].
+pub(super) fn lease_of(services: &Arc<Services>, provider: &str, me: Incarnation) -> Arc<Until> {
+    let (shared, name) = (services.clone(), provider.to_owned());
+    Arc::new(move || {
+        let until = || may_send_until(&shared, &name, me);
+        shared.permit(me).confirm(|| until().is_none()).then(until)?
+    })
 }
 
 /// Resolves once this session may not send by a provider any more.
@@ -132,12 +141,7 @@ async fn under_lease(
     me: Incarnation,
 ) -> Result<SentId, SendError> {
     services.check_lead(provider.id())?;
-    let (shared, name) = (services.clone(), provider.id().to_owned());
-    let permit = services.permit(me);
-    let until: Arc<Until> = Arc::new(move || {
-        let until = || may_send_until(&shared, &name, me);
-        shared.permit(me).confirm(|| until().is_none()).then(until)?
-    });
+    let (permit, until) = (services.permit(me), lease_of(services, provider.id(), me));
     let lease = SendLease::new(&until);
     let timeout = provider.send_timeout();
     let unknown = |why: String| Err(SendError::OutcomeUnknown { why });

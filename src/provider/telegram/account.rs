@@ -45,6 +45,8 @@ pub struct Telegram {
     pub(crate) poll_s: u64,
     /// Whether what is posted in channels makes turns.
     pub(crate) channel_posts: bool,
+    /// Whether streamed answers in private chats are shown as drafts.
+    pub(crate) drafts: bool,
     /// Messages it may send a second.
     pub(crate) per_second: u32,
     pub(crate) client: ApiClient,
@@ -71,6 +73,7 @@ impl Telegram {
             webhook: None,
             poll_s: 50,
             channel_posts: false,
+            drafts: false,
             per_second: 30,
             client: ApiClient::new(),
             name: Arc::default(),
@@ -112,6 +115,14 @@ impl Telegram {
     #[must_use]
     pub fn channel_posts(mut self) -> Self {
         self.channel_posts = true;
+        self
+    }
+
+    /// Shows [streamed answers](crate::Ctx::stream) in private chats as Telegram's message drafts,
+    /// which have a stop button. By default, the bot sends a message and edits it.
+    #[must_use]
+    pub fn drafts(mut self) -> Self {
+        self.drafts = true;
         self
     }
 

@@ -38,6 +38,7 @@
 
 pub(crate) mod account;
 pub(crate) mod api;
+mod draft;
 pub(crate) mod edit;
 pub mod entities;
 pub(crate) mod load;
@@ -61,7 +62,7 @@ use super::batch::Batch;
 use super::link::Link;
 use super::webhook::post::{ErrorBody, decode, unavailable};
 use super::{
-    Capabilities, Closed, Delivery, FileError, Gesture, Pace, Provider, ProviderError, Rate,
+    Capabilities, Closed, Delivery, FileError, Gesture, Pace, Preview, Provider, ProviderError, Rate,
     SendError, SendLease, SentId, Webhook, WebhookRequest, WebhookResponse,
 };
 use crate::content::{Content, File, Platform};
@@ -133,6 +134,14 @@ impl Provider for Telegram {
         content: Option<&Content>,
     ) -> Result<Option<SentId>, SendError> {
         self.edit_message(delivery, sent, content).await
+    }
+
+    fn preview_interval(&self, chat: &ChatKey) -> Option<Duration> {
+        self.draft_interval(chat)
+    }
+
+    async fn preview(&self, preview: &Preview<'_>) -> Result<(), SendError> {
+        self.send_draft(preview).await
     }
 
     async fn gesture(&self, message: &Message, gesture: &Gesture) -> Result<(), SendError> {

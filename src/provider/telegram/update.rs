@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::account::{Telegram, addressee};
+use super::draft::STOPPED;
 use super::entities::marked;
 use super::rich;
 use super::topic::Topic;
@@ -14,7 +15,7 @@ use crate::types::{ChatKey, Message};
 
 /// What Telegram is asked to send: what makes a turn, and nothing to be thrown away. Messages of business
 /// accounts are not among it: they are said in somebody's name, and answered by another call.
-const ALLOWED: [&str; 3] = ["message", "callback_query", CHANNEL_POST];
+const ALLOWED: [&str; 4] = [STOPPED, "message", "callback_query", CHANNEL_POST];
 /// What is said in a channel, which is nobody's talk with the bot.
 const CHANNEL_POST: &str = "channel_post";
 
@@ -24,7 +25,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 impl Telegram {
     /// The kinds of update that it is asked to send.
     pub(crate) fn allowed(&self) -> &'static [&'static str] {
-        &ALLOWED[..if self.channel_posts { 3 } else { 2 }]
+        &ALLOWED[usize::from(!self.drafts)..if self.channel_posts { 4 } else { 3 }]
     }
 
     /// Unpacks one update.
@@ -59,6 +60,7 @@ impl Telegram {
                 self.message(id, kind, body)
             }
             "callback_query" => self.callback(id, body),
+            STOPPED => self.stop(id, body),
             // An edit is of what was answered already; what members do is no saying.
             _ => return batch.unknown.push(kind.clone()),
         };

@@ -265,6 +265,17 @@ impl Provider for WhatsAppWeb {
         self.outbound.send(delivery, format::for_whatsapp(content)).await
     }
 
+    async fn gesture(
+        &self,
+        message: &crate::types::Message,
+        gesture: &super::Gesture,
+    ) -> Result<(), SendError> {
+        match gesture {
+            super::Gesture::Typing => self.outbound.typing(&message.chat.chat).await,
+            _ => Ok(()),
+        }
+    }
+
     async fn load_file(
         &self,
         _chat: &ChatKey,

@@ -79,6 +79,14 @@ impl Outbound {
         }
     }
 
+    /// Shows a typing indicator in the chat.
+    pub(crate) async fn typing(&self, chat: &str) -> Result<(), SendError> {
+        let client = self.client.lock().clone();
+        let Some((client, to)) = client.zip(chat.parse::<Jid>().ok()) else { return Ok(()) };
+        let sent = client.chatstate().send_composing(&to).await;
+        sent.map_err(|error| SendError::Transport { why: error.to_string() })
+    }
+
     pub(crate) async fn send(
         &self,
         delivery: &Delivery,
