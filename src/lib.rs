@@ -241,6 +241,8 @@ mod manual {
     mod scheduling {}
     #[doc = include_str!("../docs/guide/state.md")]
     mod state {}
+    #[doc = include_str!("../docs/guide/streaming.md")]
+    struct Streaming;
     #[doc = include_str!("../docs/guide/testing.md")]
     mod testing {}
     #[doc = include_str!("../docs/guide/writing-a-provider.md")]

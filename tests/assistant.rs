@@ -16,3 +16,5 @@ mod model_server;
 mod page;
 #[path = "assistant/shop.rs"]
 mod shop;
+#[path = "assistant/stream.rs"]
+mod stream;

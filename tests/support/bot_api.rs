@@ -364,6 +364,15 @@ async fn call(
             shared.inner.lock().calls.push((method, asked));
             ok(true.into())
         }
+        "sendmessagedraft" => {
+            let length = asked["text"].as_str().unwrap_or_default().encode_utf16().count();
+            let is_positive = |field: &str| asked[field].as_i64().is_some_and(|id| id > 0);
+            if length > 4096 || !is_positive("chat_id") || !is_positive("draft_id") {
+                return error(400, "Bad Request: invalid draft");
+            }
+            shared.inner.lock().calls.push((method, asked));
+            ok(true.into())
+        }
         "editmessagetext" | "deletemessage" => edit(&shared, &method, &asked),
         name if name.starts_with("send") => send(&shared, (&method, name), &asked, files),
         "getfile" => get_file(&shared, &asked),

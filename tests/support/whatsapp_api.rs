@@ -70,6 +70,7 @@ struct State {
     answers: Vec<Option<u16>>,
     refuse: Option<u16>,
     evicted: usize,
+    typing: usize,
 }
 
 /// The server. It ends when it is dropped.
@@ -152,6 +153,11 @@ impl WhatsAppApi {
     /// How many were evicted by a later login.
     pub fn evicted(&self) -> usize {
         self.state.lock().evicted
+    }
+
+    /// Returns the number of typing indicators.
+    pub fn typing(&self) -> usize {
+        self.state.lock().typing
     }
 
     /// Ids of messages that were acknowledged.
@@ -416,6 +422,10 @@ impl State {
                     Some(None) => Vec::new(),
                     Some(Some(code)) => vec![ack.attr("error", code.to_string()).build()],
                 }
+            }
+            "chatstate" => {
+                self.typing += usize::from(node.get_optional_child("composing").is_some());
+                Vec::new()
             }
             "receipt" | "ack" => {
                 let list = node.get_optional_child("list").into_iter();

@@ -1,4 +1,4 @@
-//! Streamed answers (guarantees AS1 to AS9). This file has the public API.
+//! Streamed answers (guarantees AS1 to AS10). This file has the public API.
 //!
 //! A stream is a recorded call whose result is also a reply. Everything else that the user sees is a preview, which is
 //! not logged and may be skipped.
