@@ -242,7 +242,7 @@ mod manual {
     #[doc = include_str!("../docs/guide/state.md")]
     mod state {}
     #[doc = include_str!("../docs/guide/streaming.md")]
-    struct Streaming;
+    mod streaming {}
     #[doc = include_str!("../docs/guide/testing.md")]
     mod testing {}
     #[doc = include_str!("../docs/guide/writing-a-provider.md")]

@@ -16,7 +16,8 @@ use super::failure::Failure;
 use crate::bot::{Bot, BotBuilder};
 use crate::content::{Content, Platform};
 use crate::provider::{
-    Capabilities, Closed, Delivery, Link, Preview, Provider, ProviderError, SendError, SentId, Webhook,
+    Capabilities, Closed, Delivery, Link, Preview, Provider, ProviderError, SendError, SentId,
+    Webhook,
 };
 use crate::types::{ChatKey, Message};
 
@@ -140,7 +141,9 @@ async fn talk(flows: impl FnOnce(BotBuilder) -> BotBuilder) -> Result<(), Failur
             say(&bot, line).await?;
         }
         // A model may be silent for longer in the middle of an answer.
-        while tokio::time::timeout(SILENCE, heard.changed()).await.is_ok() || !streams.lock().is_empty() {}
+        while tokio::time::timeout(SILENCE, heard.changed()).await.is_ok()
+            || !streams.lock().is_empty()
+        {}
         Ok::<(), Failure>(())
     };
     tokio::select! {

@@ -76,11 +76,7 @@ pub(crate) fn ask_under(
 }
 
 /// Until when this session may send by a provider, as far as is known now; `None` once it may not.
-fn may_send_until(
-    services: &Services,
-    provider: &str,
-    me: Incarnation,
-) -> Option<BootInstant> {
+fn may_send_until(services: &Services, provider: &str, me: Incarnation) -> Option<BootInstant> {
     if services.leads.borrow().get(provider) == Some(&false) {
         return None;
     }

@@ -51,7 +51,9 @@ impl Telegram {
         match self.call("sendMessageDraft", &body, PATIENCE).await {
             Ok(_) => Ok(()),
             Err(BotApiError::Said { code: 404, said, .. }) => Err(SendError::Refused {
-                why: format!("{said}: the Bot API server lacks drafts; upgrade it, or turn `drafts` off"),
+                why: format!(
+                    "{said}: the Bot API server lacks drafts; upgrade it, or turn `drafts` off"
+                ),
             }),
             Err(fault) => Err(send_error(fault)),
         }

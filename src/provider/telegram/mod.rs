@@ -62,8 +62,8 @@ use super::batch::Batch;
 use super::link::Link;
 use super::webhook::post::{ErrorBody, decode, unavailable};
 use super::{
-    Capabilities, Closed, Delivery, FileError, Gesture, Pace, Preview, Provider, ProviderError, Rate,
-    SendError, SendLease, SentId, Webhook, WebhookRequest, WebhookResponse,
+    Capabilities, Closed, Delivery, FileError, Gesture, Pace, Preview, Provider, ProviderError,
+    Rate, SendError, SendLease, SentId, Webhook, WebhookRequest, WebhookResponse,
 };
 use crate::content::{Content, File, Platform};
 use crate::store::Store;

@@ -201,7 +201,9 @@ async fn as8_an_answer_costs_five_log_entries_and_two_for_each_further_message()
     world.model.called().await.write("Hello.");
     world.ends_with(&["Hello."]).await;
     // The text is 20 characters per message. Some of it has previews, and the rest arrives at the end.
-    for (previewed, rest, messages) in [(19, 0, 1), (59, 0, 3), (10, 49, 3), (30, 29, 3), (0, 59, 3)] {
+    for (previewed, rest, messages) in
+        [(19, 0, 1), (59, 0, 3), (10, 49, 3), (30, 29, 3), (0, 59, 3)]
+    {
         world.screen().messages.clear();
         let before = world.cluster.entries.load(SeqCst);
         a.ann.says("hi").await;

@@ -95,7 +95,9 @@ async fn as7_a_stream_that_fails_stalls_or_never_ends_has_a_typed_error() {
             ("fails", [StreamError::Failed { partial, .. }])
             | ("stalls", [StreamError::Stalled { partial, .. }])
             | ("never ends", [StreamError::TimedOut { partial, .. }])
-            | ("is too long", [StreamError::TooLong { partial, .. }]) => assert_eq!(partial, "Half"),
+            | ("is too long", [StreamError::TooLong { partial, .. }]) => {
+                assert_eq!(partial, "Half")
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -163,7 +165,8 @@ async fn as7_an_item_can_delay_or_decline_the_retry() {
 #[tokio::test(start_paused = true)]
 async fn as7_the_longest_answer_is_recorded_whatever_its_characters() {
     for unit in ["\u{1}", "\"", "😀", "*a* "] {
-        let (world, text) = (World::scripted(), format!("abcd{}", unit.repeat(65_532 / unit.len())));
+        let (world, text) =
+            (World::scripted(), format!("abcd{}", unit.repeat(65_532 / unit.len())));
         let a = world.start(answering).await;
         a.ann.says("hi").await;
         world.model.called().await.write(&text);

@@ -72,7 +72,9 @@ async fn as5_telegram_edits_one_message_and_continues_in_another() {
 
 #[tokio::test]
 async fn as10_a_telegram_draft_has_a_stop_button() {
-    assert_documented("| Telegram with `.drafts()`, in private chats | a draft | \"Thinking…\" | yes |");
+    assert_documented(
+        "| Telegram with `.drafts()`, in private chats | a draft | \"Thinking…\" | yes |",
+    );
     let api = BotApi::start().await;
     let provider = telegram(&api).drafts();
     assert_eq!(provider.preview_interval(&provider.chat(-7)), None);
@@ -91,7 +93,10 @@ async fn as10_a_telegram_draft_has_a_stop_button() {
     assert!(drafts().iter().all(|draft| draft["draft_id"] == first["draft_id"]));
     assert!(api.sent_to(7).is_empty());
     let chat = json!({ "id": 7, "type": "private" });
-    api.update("stopped_message_generation", json!({ "chat": chat, "draft_id": first["draft_id"] }));
+    api.update(
+        "stopped_message_generation",
+        json!({ "chat": chat, "draft_id": first["draft_id"] }),
+    );
     until("the text so far is sent", || api.sent_to(7) == ["It is rea"]).await;
     assert!(response.0.is_closed());
 }
@@ -115,7 +120,8 @@ async fn as5_discord_edits_a_message_or_the_response_to_a_command() {
     let shown = || [api.interaction(&id).answers, api.sent_to(&channel(8))].concat();
     let response = model.called().await;
     response.write("It is **rea");
-    until("the preview is the response", || api.interaction(&id).answers == ["It is **rea**"]).await;
+    until("the preview is the response", || api.interaction(&id).answers == ["It is **rea**"])
+        .await;
     let messages = api.sent().len();
     finish(response);
     until("the answer is whole", || shown().contains(&"It is **ready**.".to_owned())).await;

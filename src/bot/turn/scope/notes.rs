@@ -47,7 +47,6 @@ impl Scope {
     }
 
     /// Marks a reply that was just sent as an answer that the user stopped.
-    #[allow(dead_code)]
     pub(crate) fn note_stopped(&self, content: &Content) {
         Note::mark_stopped(&mut self.said.lock().remembered, content);
     }

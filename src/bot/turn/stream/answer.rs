@@ -86,7 +86,11 @@ impl Answer<'_> {
         match committing {
             Some(reply) => reply.succeeded(),
             None if is_silent => return Ok(recorded),
-            None => send(scope, &recorded, is_markdown).await?,
+            None => {
+                // A turn removes a stop only if it has looked for one.
+                scope.is_stopped().await;
+                send(scope, &recorded, is_markdown).await?;
+            }
         }
         if !recorded.text.is_empty() {
             Box::pin(scope.end_native_preview(&recorded.id, true)).await;
@@ -99,7 +103,16 @@ impl Answer<'_> {
         let Self { name, is_markdown, limits, open, data, .. } = self;
         let (id, text) = (format!("{STREAM_PREFIX}{}", digest(&key)), Text::default());
         scope.stream_starts();
-        let read = text.read(scope, &name, limits, open, Call { key });
+        // The first look may take a round trip, during which the closure must not start.
+        let was_stopped = !is_silent && scope.is_stopped().await;
+        let stopped = async {
+            match is_silent {
+                true => std::future::pending().await,
+                false if was_stopped => {}
+                false => scope.stopped().await,
+            }
+        };
+        let read = text.read((scope, stopped), &name, limits, open, Call { key });
         let show = async {
             if !is_silent {
                 previews::show(scope, &id, &text, is_markdown).await;
@@ -162,8 +175,12 @@ async fn send(scope: &Scope, recorded: &Recorded, is_markdown: bool) -> Result<(
     if previews::uses_edits(scope) {
         content = content.replacing(id);
     }
+    let stopped = recorded.is_stopped.then(|| content.clone());
     // Boxed, so that a running stream does not hold the memory for it.
     Box::pin(scope.send(id.clone(), content)).await?;
+    if let Some(content) = stopped {
+        scope.note_stopped(&content);
+    }
     scope.close_preview(id);
     Ok(())
 }

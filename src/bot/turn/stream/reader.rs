@@ -63,10 +63,10 @@ impl Text {
         ended(is_over, async { Some(work.await) }).await
     }
 
-    /// Reads the stream to its end, and drops it. Returns `true` if the user stopped it.
+    /// Reads the stream to its end, and drops it. Returns `true` if `stopped` resolves first.
     pub(super) async fn read(
         &self,
-        scope: &Scope,
+        (scope, stopped): (&Scope, impl Future<Output = ()>),
         name: &str,
         limits: Limits,
         open: Open<'_>,
@@ -75,7 +75,7 @@ impl Text {
         *self.progress.lock() = scope.now();
         let is_stopped = tokio::select! {
             biased;
-            () = std::future::pending() => Ok(true),
+            () = stopped => Ok(true),
             read = self.collect(scope, name, open, call) => read.map(|()| false),
             error = self.timed_out(scope, name, limits) => Err(error.into()),
         };
