@@ -44,9 +44,12 @@ impl Target<'_> {
         Ok(unsent.is_some_and(|unsent| unsent.entries.is_empty()))
     }
 
-    /// Waits until the rate limits allow one call. Once the user sees some text, replies in other chats go first.
+    /// Waits until this replica may make one call. Once the user sees some text, replies in other chats go first.
     pub(crate) async fn slot(&self, has_shown: bool) -> Permit {
         let (clock, chat) = (&self.services.clock, &self.message.chat);
+        // After a failover, the turn can arrive just before the provider's leader lease.
+        let mut leads = self.services.leads.subscribe();
+        let _ = leads.wait_for(|leads| leads.get(self.provider.id()) != Some(&false)).await;
         let yields = has_shown && self.provider.pace(chat).all.is_some();
         let priority = if yields { Priority::Post } else { Priority::Reply };
         let mut place = Place::new(priority, Arc::default());

@@ -1,6 +1,7 @@
 //! Streams that fail, stall, are empty or never end.
 
 use botmesh::bot::{NoRetry, RetryAfter, StreamError};
+use botmesh::store::StoreExt;
 use futures_util::stream;
 
 use super::*;
