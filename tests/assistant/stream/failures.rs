@@ -40,7 +40,8 @@ async fn as6_the_preview_is_deleted_when_the_last_attempt_fails() {
         response.fail("connection reset");
     }
     world.ends_with(&["Sorry."]).await;
-    assert_eq!((world.screen().sent, world.dead_letters().await), (2, 1));
+    assert_eq!(world.screen().sent, 2);
+    assert_eq!(world.dead_letters().await, 1);
 
     // Nothing was recorded, so a retry of the dead letter asks the model again.
     let ticket = world.store.dead_letters().await.unwrap()[0].ticket;
