@@ -16,7 +16,7 @@ fn requests(cluster: &Cluster, node: usize, id: &str) -> [RequestBuilder; 5] {
     let session = json!({ "lease_ms": 60_000 });
     [
         http.post(format!("{public}/webhooks/demo")).json(&message),
-        http.post(format!("{public}/webhooks/webchat")).json(&message),
+        http.post(format!("{public}/webchat/messages?after=0")).json(&message),
         http.get(format!("{public}/webhooks/demo/replies?chat={id}")),
         http.post(format!("{api}/v1/test/sessions")).bearer_auth(&cluster.secret).json(&session),
         http.get(format!("{api}/v1/test/checkpoints/none")).bearer_auth(&cluster.secret),

@@ -95,6 +95,9 @@ pub(crate) struct SuspicionsArgs {
     /// Initial period in which the wait adapts [default: a tenth of the duration]
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(crate) adaptation: Option<Duration>,
+    /// Heartbeat interval in the lossy case; distant nodes need one above their round-trip time
+    #[arg(long, default_value = "200ms", value_name = "TIME", value_parser = time)]
+    pub(crate) lossy_heartbeat: Duration,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }

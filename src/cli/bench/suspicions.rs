@@ -1,6 +1,7 @@
 //! Counts wrong suspicions on bad hosts and links: `botmesh bench suspicions`.
 //!
-//! Each case has its own cluster with default settings and a light load. No node fails, so every takeover is a mistake.
+//! Each case has its own cluster with a light load, and default settings except for the heartbeat of distant nodes.
+//! No node fails, so every takeover is a mistake.
 //! The counts and the wait come from the nodes' metrics, which are read once a second.
 
 use std::fs::{self, File};
@@ -47,15 +48,16 @@ pub(crate) enum Case {
 }
 
 impl Case {
-    fn method(self) -> String {
+    fn method(self, heartbeat: Duration) -> String {
         match self {
             Self::Busy => format!(
                 "one spinning thread per CPU, and a thread that writes and syncs a {NEIGHBOR_MIB} MiB \
                  file in a loop; this also affects cases that run at the same time"
             ),
-            Self::Lossy => "a TCP relay models the link, not netem: 40 ms each way, and 1% of the \
-                            segments arrive a retransmission timeout (280 ms) late"
-                .to_owned(),
+            Self::Lossy => format!(
+                "a TCP relay models the link, not netem: 40 ms each way, and 1% of the segments \
+                 arrive a retransmission timeout (280 ms) late; heartbeat_interval is {heartbeat:?}"
+            ),
             Self::Blocking => "every 2 to 8 s, one node runs between one handler and one per \
                                runtime thread, and each blocks for 2 s"
                 .to_owned(),
@@ -87,7 +89,7 @@ pub(crate) async fn run(program: &Path, args: &SuspicionsArgs) -> Result<Report,
     // All clusters form under good conditions.
     let mut trials = Vec::new();
     for case in cases {
-        trials.push(Trial::start(program, case).await?);
+        trials.push(Trial::start(program, case, args.lossy_heartbeat).await?);
     }
     let measured = try_join_all(trials.iter().map(|trial| trial.run(adaptation, duration))).await?;
     let mut report = Report::new(command, trials.len());
@@ -98,7 +100,7 @@ pub(crate) async fn run(program: &Path, args: &SuspicionsArgs) -> Result<Report,
         let again = trial.sink.ledger(|ledger| ledger.again());
         report.add(format!("{name}: sent again under its id"), "1", vec![again as f64]);
         report.checked(trial.sink.ledger(|ledger| ledger.checks()));
-        report.note(format!("{name}: {}", trial.case.method()));
+        report.note(format!("{name}: {}", trial.case.method(args.lossy_heartbeat)));
     }
     report.note(format!(
         "the first {} of {} count as adaptation",
@@ -117,9 +119,13 @@ struct Trial {
 }
 
 impl Trial {
-    async fn start(program: &Path, case: Case) -> Result<Self, Failure> {
+    async fn start(program: &Path, case: Case, heartbeat: Duration) -> Result<Self, Failure> {
         let (sink, relay) = (Sink::open(&Network::Loopback).await?, Relay::default());
-        let setup = Setup { relay: (case == Case::Lossy).then_some(&relay), ..Setup::new(program) };
+        let mut setup = Setup::new(program);
+        if case == Case::Lossy {
+            setup.relay = Some(&relay);
+            setup.flags.push(format!("--heartbeat-interval={}ms", heartbeat.as_millis()));
+        }
         let group = Group::start(&setup, &sink, Network::Loopback).await?;
         group.takeover_in_effect().await?;
         // Any node may be taken over at any time, and its reply in doubt is then sent again under the same id.

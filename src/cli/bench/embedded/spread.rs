@@ -48,14 +48,16 @@ pub(super) async fn run(
             let worker = load.clone().work(number, opened["session"].clone());
             async { task::spawn(worker).await? }
         });
-        let turns = try_join_all(workers).await?.concat();
+        let (first, turns): (Vec<Turn>, Vec<Turn>) =
+            try_join_all(workers).await?.into_iter().flatten().partition(|turn| turn.is_warm_up);
         let through = |wanted: &dyn Fn(usize) -> bool| -> Vec<f64> {
-            turns.iter().filter(|(node, _)| wanted(*node)).map(|(_, took)| *took).collect()
+            turns.iter().filter(|turn| wanted(turn.node)).map(|turn| turn.ms).collect()
         };
         report.add(format!("turns_{name}"), "1/s", load.meter.per_second());
         report.add(format!("whole_turn_{name}"), "ms", through(&|_| true));
         report.add(format!("on_leader_{name}"), "ms", through(&|node| node == leader));
         report.add(format!("on_followers_{name}"), "ms", through(&|node| node != leader));
+        report.add(format!("warm_up_{name}"), "ms", first.iter().map(|turn| turn.ms).collect());
         report.checked(load.states.checks());
     }
     group.stop().await;
@@ -91,6 +93,13 @@ impl Api {
     }
 }
 
+struct Turn {
+    node: usize,
+    ms: f64,
+    /// Whether it ended in the first second, in which the connections are opened.
+    is_warm_up: bool,
+}
+
 struct Load {
     api: Api,
     chats: usize,
@@ -101,12 +110,8 @@ struct Load {
 }
 
 impl Load {
-    /// Returns the node and the duration, in ms, of each turn that ended after the warm-up.
-    async fn work(
-        self: Arc<Self>,
-        number: usize,
-        session: Value,
-    ) -> Result<Vec<(usize, f64)>, Fault> {
+    /// Takes one turn after another until the time is over.
+    async fn work(self: Arc<Self>, number: usize, session: Value) -> Result<Vec<Turn>, Fault> {
         let (mut walk, mut turns, started) = (Walk::of_worker(number), Vec::new(), Instant::now());
         let (mut node, wait_ms) = (number, PATIENCE.as_millis() as u64);
         while self.meter.goes_on() {
@@ -124,9 +129,7 @@ impl Load {
             let release = format!("turns/{}?session={session}", granted["ticket"]);
             self.api.call(node, Method::DELETE, &release, None).await?;
             self.meter.turn_done();
-            if started.elapsed() >= WARM_UP {
-                turns.push((node, ms(began)));
-            }
+            turns.push(Turn { node, ms: ms(began), is_warm_up: started.elapsed() < WARM_UP });
         }
         self.api.call(node, Method::DELETE, &format!("sessions/{session}"), None).await?;
         Ok(turns)
