@@ -43,10 +43,9 @@ pub(crate) fn run(settings: &Settings, layers: &Layers, args: &MemberArgs) -> Re
         _ => None,
     };
     #[cfg(feature = "telegram")]
-    let telegram =
-        args.poll.as_ref().filter(|_| args.telegram).map(|url| {
-            crate::provider::telegram::Telegram::new(TRANSPORT, "1:bench").base_url(url)
-        });
+    let telegram = args.poll.as_ref().filter(|_| args.telegram).map(|url| {
+        crate::provider::telegram::Telegram::new(TRANSPORT, "1000000000:bench").base_url(url)
+    });
     let (sleep, streams) = (args.handlers_sleep, args.streams);
     let sink = match &settings.reply_url {
         Some(url) => Some((client()?, url.clone())),

@@ -246,7 +246,7 @@ async fn telegram(
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let result = match method.as_str() {
         "getMe" => {
-            json!({ "id": 1, "is_bot": true, "first_name": "Bench", "username": "bench_bot" })
+            json!({ "id": 1_000_000_000, "is_bot": true, "first_name": "Bench", "username": "bench_bot" })
         }
         "getUpdates" => {
             // Update ids start at 1.
