@@ -143,6 +143,7 @@ fn am1_emphasis_works_without_spaces_around_it() {
         ("**注意：**这是**重点**。", "<strong>注意：</strong>这是<strong>重点</strong>。"),
         ("これは**「重要」**です", "これは<strong>「重要」</strong>です"),
         ("**중요(1)**입니다", "<strong>중요(1)</strong>입니다"),
+        ("**完成✅**了", "<strong>完成✅</strong>了"),
         ("**Note:**this", "<strong>Note:</strong>this"),
         ("**un**likely `：**a`", "<strong>un</strong>likely <code>：**a</code>"),
     ] {
@@ -291,7 +292,7 @@ fn am4_earlier_parts_stay_the_same_while_the_text_grows() {
 
 #[test]
 fn am4_no_part_ends_inside_a_grapheme() {
-    let text = "👨‍👩‍👧🇦🇹e\u{301}".repeat(400);
+    let text = "👨‍👩‍👧🇦🇹e\u{301}".repeat(500);
     for source in [text.clone(), format!("**a{text}**"), format!("```\n{text}\n```")] {
         let content = Content::markdown(source);
         for platform in platforms() {

@@ -72,6 +72,9 @@ impl Lines {
     fn pending_bullet(&mut self) {
         if matches!(self.open.last(), Some(Open::Item(Some(_)))) {
             self.text(Vec::new(), 0);
+            if let Some(bullet) = self.runs.last_mut() {
+                bullet.text.truncate(bullet.text.trim_end().len());
+            }
         }
     }
 

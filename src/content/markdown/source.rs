@@ -4,8 +4,6 @@ use std::panic::{UnwindSafe, catch_unwind};
 
 use pulldown_cmark::{Options, Parser};
 
-use crate::content::characters::is_punctuation;
-
 /// A noncharacter that the parser treats as a letter. It never reaches the output.
 pub(super) const FILLER: char = '\u{fdd0}';
 
@@ -32,13 +30,13 @@ fn cleaned(source: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Cleans the text, and lets `**` and `~~` work between punctuation and a letter.
+/// Cleans the text, and lets `**` and `~~` work between punctuation or an emoji and a letter.
 ///
 /// CommonMark requires a space there, which Chinese, Japanese and Korean text does not have:
 /// `**注意：**这是`. A [`FILLER`] on the side of the punctuation lifts that requirement.
 pub(super) fn prepared(source: &str) -> String {
     let source = cleaned(source);
-    let is_sign = |c: char| c != '\\' && (c.is_ascii_punctuation() || is_punctuation(c));
+    let is_sign = |c: char| c != '\\' && !c.is_alphanumeric() && !c.is_whitespace();
     let (mut prepared, mut rest) = (String::with_capacity(source.len()), source.as_str());
     while let Some(at) = rest.find(['*', '~']) {
         prepared += &rest[..at];
