@@ -260,3 +260,20 @@ async fn tk4_a_handler_that_blocks_the_runtime_lengthens_the_wait() {
     }
     assert_eq!(bot.takeover_stats().unwrap().wrong_suspicions, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_exclusive_provider_does_not_delay_the_shutdown() {
+    let ((hub, clock), provider) = (manual(), ScriptedProvider::exclusive("x"));
+    let _peer = open(&hub, SECOND).await;
+    let (coordinator, link) = connect(&hub);
+    let bot = Bot::builder().on(Route::Any, async |_| Ok(())).provider(provider.clone());
+    let bot = bot.store(hub.store(MemoryHub::default_prefix()));
+    let bot = bot.coordination(Coordination::new(coordinator).takeover(SECOND));
+    let bot = bot.build().await.unwrap();
+    bot.start().await.unwrap();
+    pass(&clock, SECOND).await;
+    assert!(provider.is_connected());
+    link.loses_responses.store(true, Ordering::SeqCst);
+    pass(&clock, 2 * SECOND).await;
+    tokio::time::timeout(SECOND, bot.stop()).await.unwrap().unwrap();
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use botmesh::bot::{Bot, Coordination, Job, Route};
 use botmesh::coordinator::{Coordinator, Takeover, TakeoverStats};
-use botmesh::raft::Timing;
+use botmesh::raft::{Role, Timing};
 use botmesh::testing::{Replica, Sim, SimCluster};
 use botmesh::types::Prefix;
 use parking_lot::Mutex;
@@ -77,9 +77,19 @@ fn cluster(seed: u64, has_job: bool) -> (SimCluster, Shared) {
     (cluster.replicas(move |replica| program(replica, shared.clone(), has_job)), record)
 }
 
-/// Waits until every replica has opted in, and returns the leader.
+/// Waits until every node is a voter and every replica has opted in, and returns the leader.
 async fn ready(sim: &Sim, record: &Shared) -> usize {
     sim.until("all permits", || record.lock().stats.iter().all(|one| one.wait.is_some())).await;
+    for host in 0..3 {
+        let voters = |replica: Replica| async move {
+            replica.node().status().nodes.iter().filter(|node| node.role != Role::Learner).count()
+        };
+        while sim.on(host, voters).await.unwrap() < 3 {
+            sim.sleep(STRIDE).await;
+        }
+    }
+    // The change of membership has a second phase.
+    sim.sleep(10 * STRIDE).await;
     sim.led().await
 }
 

@@ -11,12 +11,15 @@ use crate::bot::error::RuntimeError;
 use crate::bot::events::{Event, FollowReason};
 use crate::bot::services::{Phase, lead_of};
 use crate::bot::turn::runtime::Runtime;
+use crate::coordinator::Permit;
 use crate::coordinator::error::LostReason;
 use crate::provider::{Closed, Link, Provider};
 use crate::store::{Authority, CommitError, Op};
 
 /// Wait before a provider that ended is started again.
 const RESTART_WAIT: Duration = Duration::from_secs(3);
+/// How often a stopping bot checks whether it is paused.
+const PAUSE_CHECK: Duration = Duration::from_millis(100);
 /// Longest wait of a replica whose session another took, before it campaigns again.
 const EVICTED_WAIT_MAX: Duration = Duration::from_secs(300);
 /// Whoever led for so long is neither evicted in turn nor refused each time: what ends it now is new.
@@ -159,6 +162,14 @@ async fn closing(runtime: &Runtime, close: tokio::sync::watch::Sender<bool>) -> 
     std::future::pending().await
 }
 
+/// Resolves if the bot is stopping while it is paused. A paused provider cannot close, and would delay the shutdown.
+async fn paused_at_shutdown(runtime: &Runtime, permit: &Permit) {
+    runtime.reached(Phase::Closing).await;
+    while permit.is_valid() {
+        runtime.clock.sleep_until(runtime.clock.now() + PAUSE_CHECK).await;
+    }
+}
+
 /// Runs an exclusive provider while this replica leads it (guarantee D1), and steps down when it stays
 /// closed for `down`.
 pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, down: Duration) {
@@ -210,6 +221,10 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
             }
             how = permit.gate(keep_open(&runtime, &provider, &link, down)) => {
                 closed = Some(how);
+                reason = FollowReason::SteppedDown;
+            }
+            () = paused_at_shutdown(&runtime, &permit) => {
+                closed = Some(Closed::Asked);
                 reason = FollowReason::SteppedDown;
             }
             () = later.bring(&runtime.services, &lead), if runtime.durable => {}
