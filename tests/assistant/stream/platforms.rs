@@ -114,9 +114,10 @@ async fn as5_discord_edits_a_message_or_the_response_to_a_command() {
     response.write("It is **rea");
     until("the preview is shown", || api.sent_to(&channel(7)) == ["It is **rea**"]).await;
     finish(response);
-    until("the answer is whole", || api.sent_to(&channel(7)) == ["It is **ready**."]).await;
+    until("the answer is whole", || api.sent_to(&channel(7)) == [r"It is **ready**\."]).await;
 
     let id = api.asks(8, 2, &json!({ "id": "1", "name": "ask", "type": 1 }));
+    until("the command is acknowledged", || api.interaction(&id).acknowledged.is_some()).await;
     let shown = || [api.interaction(&id).answers, api.sent_to(&channel(8))].concat();
     let response = model.called().await;
     response.write("It is **rea");
@@ -124,7 +125,7 @@ async fn as5_discord_edits_a_message_or_the_response_to_a_command() {
         .await;
     let messages = api.sent().len();
     finish(response);
-    until("the answer is whole", || shown().contains(&"It is **ready**.".to_owned())).await;
+    until("the answer is whole", || shown().contains(&r"It is **ready**\.".to_owned())).await;
     assert_eq!(api.sent().len(), messages);
 }
 
