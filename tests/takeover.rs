@@ -4,6 +4,8 @@
 
 #[path = "takeover/bench.rs"]
 mod bench;
+#[path = "takeover/custom_store.rs"]
+mod custom_store;
 #[path = "takeover/outage.rs"]
 mod outage;
 #[path = "takeover/permit_limits.rs"]

@@ -391,11 +391,12 @@ impl BotBuilder {
             );
         }
         if let Some(wait) = self.coordination.as_ref().and_then(|given| given.takeover.flatten()) {
-            match carriers.coordinator.takeover().filter(|_| carriers.durable) {
+            let is_fenced = carriers.durable && carriers.store.group_store().is_some();
+            match carriers.coordinator.takeover().filter(|_| is_fenced) {
                 Some(takeover) => takeover.enable(wait),
                 None => tracing::warn!(
-                    "takeover has no effect, because it requires durability and a coordinator that \
-                     supports it; this replica's chats fail over when its lease expires"
+                    "takeover has no effect, because it requires durability and a built-in store and \
+                     coordinator; this replica's chats fail over when its lease expires"
                 ),
             }
         }

@@ -66,7 +66,7 @@ impl Coordination {
     /// With `None`, the chats fail over only when the replica's lease expires.
     ///
     /// Takeover is on by default under [`run`](fn@crate::run) and [`App`](crate::App), and off for
-    /// a `Coordination` that you create. It requires durability.
+    /// a `Coordination` that you create. It requires durability and a built-in store.
     ///
     /// The wait is a minimum, which grows if the replica's host or link is slow. It is at least
     /// 100 ms, and at most the lease. While a replica cannot reach the cluster, its handlers, steps,

@@ -349,6 +349,8 @@ pub trait Store: Send + Sync + 'static {
     }
 
     /// Returns the built-in store behind this one, through which the chat page shows previews. Defaults to `None`.
+    ///
+    /// A bot can use [takeover](crate::bot::Coordination::takeover) only if its store returns one.
     fn group_store(&self) -> Option<&GroupStore> {
         None
     }

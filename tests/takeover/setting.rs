@@ -20,6 +20,7 @@ use support::cluster::{Arena, free_address};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
+use crate::custom_store::Custom;
 use crate::processes::{PATIENCE, until};
 
 fn parse(text: &str) -> Result<Settings, String> {
@@ -97,16 +98,20 @@ fn wait(bot: &Bot) -> Option<Duration> {
 }
 
 #[tokio::test]
-async fn tw3_an_embedded_bot_needs_to_opt_in_and_needs_durability() {
+async fn tw3_an_embedded_bot_needs_to_opt_in_and_needs_durability_and_a_built_in_store() {
     let store = GroupStore::new(MemoryHub::new().as_group(), MemoryHub::default_prefix());
     let people = || ScriptedProvider::new("x");
     let default = start_bot(&store, people(), |options| options).await;
     let off = start_bot(&store, people(), |options| opted_in(options).takeover(None)).await;
     let volatile =
         start_bot(&store, people(), |options| opted_in(options).durability(Durability::Off)).await;
+    let options = opted_in(Coordination::new(store.coordinator(CoordinatorOptions::default())));
+    let custom = Bot::builder().provider(people()).store(Custom(store.clone()));
+    let custom = custom.coordination(options.durability(Durability::On)).build().await.unwrap();
+    custom.start().await.unwrap();
     let on = start_bot(&store, people(), opted_in).await;
     until("the last bot to opt in", async || wait(&on) >= Some(Takeover::DEFAULT_WAIT)).await;
-    assert_eq!([&default, &off, &volatile].map(wait), [None; 3]);
+    assert_eq!([&default, &off, &volatile, &custom].map(wait), [None; 4]);
 }
 
 #[tokio::test]
