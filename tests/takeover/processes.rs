@@ -156,11 +156,12 @@ async fn tw1_telegram_polling_moves_off_a_frozen_node_and_its_open_poll_loses_no
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tw3_takeover_is_on_by_default_and_off_if_only_the_lease_is_set() {
-    let settings: [&[(&str, &str)]; 4] = [
+    let settings: [&[(&str, &str)]; 5] = [
         &[("BOTMESH_LEASE", "60s")],
         &[("BOTMESH_TAKEOVER", "Off")],
         &[("BOTMESH_LEASE", "60s"), ("BOTMESH_TAKEOVER", "20s")],
         &[],
+        &[("BOTMESH_HEARTBEAT_INTERVAL", "100ms")],
     ];
     let prepare = |cluster: &mut Cluster| {
         for (node, settings) in cluster.nodes.iter_mut().zip(settings) {
@@ -168,10 +169,11 @@ async fn tw3_takeover_is_on_by_default_and_off_if_only_the_lease_is_set() {
                 .extend(settings.iter().map(|(key, value)| (key.to_string(), value.to_string())));
         }
     };
-    let cluster = Cluster::start_prepared(&Options::nodes(4), Arena::enter().await, prepare).await;
+    let cluster = Cluster::start_prepared(&Options::nodes(5), Arena::enter().await, prepare).await;
     until("the explicit wait", async || metric(&cluster, 2, WAIT).await >= 20.0).await;
     until("the default wait", async || (0.4..=15.0).contains(&metric(&cluster, 3, WAIT).await))
         .await;
+    until("eight heartbeats", async || metric(&cluster, 4, WAIT).await >= 0.8).await;
     // These nodes started first, so they have had the most time to opt in.
     assert_eq!([metric(&cluster, 0, WAIT).await, metric(&cluster, 1, WAIT).await], [0.0, 0.0]);
 
