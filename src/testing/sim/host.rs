@@ -211,6 +211,8 @@ impl Host {
     /// What is to be seen of its node.
     pub(super) fn look(&self, whole: bool) -> Option<Look> {
         let replica = self.slot.replica()?;
+        // Outside its runtime, the node would compare its timestamps with the real clock.
+        let _context = self.runtime.as_ref()?.enter();
         look(replica.node(), whole)
     }
 }
