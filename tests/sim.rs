@@ -283,7 +283,7 @@ fn with_takeover() -> Plan {
 }
 
 #[test]
-fn i3_tw2_nothing_acts_after_a_takeover_under_any_fault() {
+fn i3_tk1_nothing_acts_after_a_takeover_under_any_fault() {
     // A permit allows two clocks to differ by a tenth.
     const DRIFT_PPM: i64 = 45_000;
     let seeds = match number("BOTMESH_SEED") {

@@ -48,7 +48,7 @@ async fn start(config: &str) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tw1_tw2_tw6_a_frozen_follower_or_leader_is_taken_over_and_its_handler_never_resumes() {
+async fn tk1_tw1_tw2_a_frozen_follower_or_leader_is_taken_over_and_its_handler_never_resumes() {
     let cluster = start("").await;
     let file = cluster.root().join("pulses");
     for (chat, offset) in [("follower", 1), ("leader", 0)] {
