@@ -57,11 +57,11 @@ async fn until(what: &str, done: impl Fn() -> bool) {
 #[tokio::test]
 async fn tq3_a_lost_server_is_measured_with_and_without_takeover() {
     let _arena = Arena::enter().await;
-    // The leader is cut off if the machine allows it, and the follower is stopped.
+    // The leader is cut off if the machine allows it, and the follower of one cluster is stopped twice.
     let (leader, follower) = tokio::join!(
         report("failover --mode lost-server --runs 1 --kill leader"),
         report(
-            "failover --mode lost-server --runs 1 --kill holder --takeover default --net loopback"
+            "failover --mode lost-server --runs 2 --clusters 1 --kill holder --takeover default --net loopback"
         ),
     );
     for (report, row) in [

@@ -63,6 +63,10 @@ pub(crate) struct FailoverArgs {
     /// Which `takeover` settings to measure for a lost server
     #[arg(long, value_enum, default_value = "both", value_name = "SETTING")]
     pub(crate) takeover: Takeover,
+    /// Number of clusters per setting that lose servers at the same time [default: 4 with takeover, 12
+    /// without]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=32))]
+    pub(crate) clusters: Option<u8>,
     /// Number of nodes: 3 or 5
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = nodes_of_a_bench)]
     pub(crate) nodes: usize,

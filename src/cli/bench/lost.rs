@@ -27,7 +27,7 @@ use super::report::Report;
 use super::sink::Sink;
 use crate::cli::failure::Failure;
 
-/// The most clusters that run with takeover, and without.
+/// The default number of clusters that run with takeover, and without.
 const CLUSTERS_ON: usize = 4;
 const CLUSTERS_OFF: usize = 12;
 /// The number of clusters that start at the same time.
@@ -51,13 +51,14 @@ pub(super) async fn measure(
     let blows = blows(args)?;
     let net = choose_net(args, report)?;
     let strikes = runs * blows.len();
+    let clusters = |default| args.clusters.map_or(default, usize::from).min(strikes);
     // The clusters with takeover start last, so that they do not adapt to the load of the others' starts.
     let mut settings = Vec::new();
     if args.takeover != Takeover::Default {
-        settings.extend(vec![false; strikes.min(CLUSTERS_OFF)]);
+        settings.extend(vec![false; clusters(CLUSTERS_OFF)]);
     }
     if args.takeover != Takeover::Off {
-        settings.extend(vec![true; strikes.min(CLUSTERS_ON)]);
+        settings.extend(vec![true; clusters(CLUSTERS_ON)]);
     }
     let starts = stream::iter(&settings).map(|is_on| start(program, args.nodes, net, *is_on));
     let mut benches: Vec<Bench> = starts.buffered(STARTING).try_collect().await?;
