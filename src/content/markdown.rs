@@ -17,7 +17,7 @@ impl Content {
     /// Creates a message from Markdown, such as the answer of a language model.
     ///
     /// The syntax is CommonMark with tables, task lists and strikethrough. Every text is valid, and
-    /// the text is not trusted: HTML is shown as text, mentions notify nobody, images become links,
+    /// the text is not trusted: HTML is shown as text, mentions are disabled, images become links,
     /// link previews are turned off, and only `http` and `https` URLs become links.
     ///
     /// ```
