@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::bot::{
     Bot, BotBuilder, BuildError, Convo, Coordination, Ctx, Flow, FlowId, Next, Result, Route,
 };
-use crate::content::Content;
-use crate::provider::webchat::Webchat;
+use crate::content::{Content, File, Received};
+use crate::provider::webchat::{ChatPage, Webchat};
 use crate::provider::webhook::{ReplyUrlError, WebhookProvider};
 use crate::steps;
 use crate::store::Store;
@@ -78,7 +78,12 @@ async fn begin(ctx: &mut Ctx) -> Result {
 }
 
 async fn echo(ctx: &mut Ctx) -> Result {
-    let text = format!("echo: {}", ctx.text());
+    let mut text = format!("echo: {}", ctx.text());
+    if let Received::File(File { mime: Some(mime), size: Some(size), .. }) =
+        ctx.message().received()
+    {
+        text += &format!(" ({mime}, {size} bytes)");
+    }
     Ok(ctx.reply(text).await?)
 }
 
@@ -122,6 +127,7 @@ async fn stream_answer(ctx: &mut Ctx) -> Result {
 /// Adds the demo's flow and handlers to a bot. They work with any provider.
 pub fn flows(bot: BotBuilder) -> BotBuilder {
     bot.flow(Flow::new(ORDER, order).persistent().cancel_on("cancel", "Cancelled."))
+        .chat_page(ChatPage::new().uploads(1 << 20))
         .on("order", begin)
         .command("menu", menu)
         .on(Route::Command("stream".into()).stop_on("stop"), stream_answer)

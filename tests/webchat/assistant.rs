@@ -178,8 +178,8 @@ async fn ap9_the_page_works_at_phone_width() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ap2_after_a_kill_another_node_finishes_the_same_bubble() {
-    let test = "ap2_after_a_kill_another_node_finishes_the_same_bubble";
+async fn ap2_after_a_kill_or_a_hang_another_node_finishes_the_same_bubble() {
+    let test = "ap2_after_a_kill_or_a_hang_another_node_finishes_the_same_bubble";
     let Some(driver) = Driver::start(test).await else { return };
     let mut cluster = group().await;
     let page = driver.browser().await;
@@ -196,6 +196,19 @@ async fn ap2_after_a_kill_another_node_finishes_the_same_bubble() {
 
     page.find(Locator::Css("#stop")).await.unwrap().click().await.unwrap();
     until(&page, "bubble.dataset.number === '1' && all('#log > li').length === 2").await;
+
+    // The page leaves a node that hangs. Its clock is held back, so that no missed ping or timeout is the reason.
+    cluster.restart(0).await;
+    cluster.wait_settled().await;
+    let current = connected(&page).await;
+    let hung = cluster.nodes.iter().find(|node| node.public_base() == current).unwrap();
+    let slowed = "(window.wait = setTimeout, setTimeout = (run, ms) => wait(run, ms < 5000 ? ms : 1e6), \
+                  window.now = Date.now, Date.now = () => Math.min(now(), heard + 10000), null)";
+    eval(&page, slowed).await;
+    hung.signal(rustix::process::Signal::STOP);
+    say(&page, "hello").await;
+    until(&page, "q('#log > :last-child').textContent === 'Bot: echo: hello'").await;
+    assert_ne!(node_of(&page).await, current);
     page.close().await.unwrap();
 }
 

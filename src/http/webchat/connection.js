@@ -12,6 +12,7 @@ let stream = null;
 let heard = 0;            // when the stream last sent something
 
 const SILENCE_MAX_MS = 12000; // three missed pings
+const PROBE_AFTER_MS = 700, PROBE_GRACE_MS = 400, ANSWER_WAIT_MS = 60000;
 const POST_MAX_MS = 8000, UPLOAD_MAX_MS = 70000;
 const PAUSE_MIN_MS = 150, PAUSE_MAX_MS = 2000;
 
@@ -132,12 +133,15 @@ async function learnNodes() {
 let pause = PAUSE_MIN_MS;
 let moving = null;
 
-// Opens the stream on the next node.
-function move() {
+const requests = new Set(); // those in flight, which can be aborted
+
+// Opens the stream on another node.
+function move(to = (at + 1) % nodes.length) {
   if (moving) return moving;
   stream?.abort();
   stream = null;
-  at = (at + 1) % nodes.length;
+  if (to !== at) requests.forEach((request) => request.abort());
+  at = to;
   showState(false);
   const wait = pause;
   pause = Math.min(pause * 1.5, PAUSE_MAX_MS);
@@ -169,7 +173,9 @@ function onEvent({ type, data }) {
     case "ready": case "ping":
       isReady = true;
       return saveUnlisted();
-    case "reply": return onReply(JSON.parse(data));
+    case "reply":
+      wrote = 0;
+      return onReply(JSON.parse(data));
     case "preview": return onPreview(JSON.parse(data));
     case "question": return void (openQuestion = JSON.parse(data).open);
     case "message":
@@ -198,10 +204,37 @@ async function connect() {
   if (source === stream) move();
 }
 
-// A node that hangs closes no connection.
+let probed = 0;           // when the last probe ended, or Infinity during one
+let wrote = 0;            // when the user last sent something, until a reply arrives
+
+async function probe(index) {
+  const response = await fetch(new URL("webchat/nodes", nodes[index]), { cache: "no-store", signal: AbortSignal.timeout(2000) });
+  if (!response.ok || (await response.json()).available === false) throw new Error("unavailable");
+  return index;
+}
+
+// Moves if another node responds and the current one does not. If the user's own network is slow, neither does.
+async function checkNode() {
+  const source = stream;
+  probed = Infinity;
+  const began = Date.now(), own = probe(at);
+  const isWell = await Promise.race([own.then(() => true, () => false), sleep(PROBE_GRACE_MS)]);
+  if (!isWell) {
+    const others = nodes.flatMap((_, index) => index === at ? [] : probe(index));
+    const first = await Promise.any([own, ...others]).catch(() => at);
+    if (first !== at && source === stream && heard < began) move(first);
+  }
+  probed = Date.now();
+}
+
+// A lost server closes no connection. A page that is waiting for something does not wait for missed pings.
 setInterval(() => {
-  if (stream && Date.now() - heard > SILENCE_MAX_MS) move();
-}, 1000);
+  const now = Date.now();
+  if (!stream) return;
+  if (now - heard > SILENCE_MAX_MS) return void move();
+  const isWaiting = !isReady || queue.length || previews.size || now - wrote < ANSWER_WAIT_MS;
+  if (isWaiting && nodes.length > 1 && now - Math.max(heard, probed) > PROBE_AFTER_MS) checkNode();
+}, 200);
 
 // --- sending -------------------------------------------------------------------------------
 
@@ -239,8 +272,16 @@ function check(status, body) {
 
 async function postJson(url, value) {
   const headers = { "Content-Type": "application/json", ...credentials };
-  const response = await fetch(url, { method: "POST", headers, body: JSON.stringify(value), signal: AbortSignal.timeout(POST_MAX_MS) });
-  return [response.status, await response.text()];
+  const request = new AbortController();
+  const timer = setTimeout(() => request.abort(), POST_MAX_MS);
+  requests.add(request);
+  try {
+    const response = await fetch(url, { method: "POST", headers, body: JSON.stringify(value), signal: request.signal });
+    return [response.status, await response.text()];
+  } finally {
+    clearTimeout(timer);
+    requests.delete(request);
+  }
 }
 
 // `fetch` does not report the progress of an upload.
@@ -250,8 +291,10 @@ async function upload(message) {
   const request = Object.assign(new XMLHttpRequest(), { timeout: UPLOAD_MAX_MS });
   request.open("POST", route("webchat/files", { chat }));
   Object.entries(credentials).forEach((header) => request.setRequestHeader(...header));
-  request.upload.onprogress = ({ loaded }) => { progress.value = loaded; };
+  request.upload.onprogress = ({ loaded }) => { progress.value = loaded; heard = Date.now(); };
+  requests.add(request);
   await new Promise((done) => { request.onloadend = done; request.send(message.file); });
+  requests.delete(request);
   // A file that cannot be read, or not sent in time, would block the messages behind it.
   message.uploads = (message.uploads ?? 0) + 1;
   if (request.status !== 200 && message.uploads > nodes.length + 1) throw new Refusal("the upload failed");
@@ -304,6 +347,7 @@ function say(content) {
   saveUnlisted();
   render();
   scrollToEnd();
+  wrote = Date.now();
   queue.push(message);
   drain();
 }

@@ -244,6 +244,7 @@ async fn nodes(State(chat): State<Arc<Chat>>) -> impl IntoResponse {
     let upload_bytes = if chat.has_input { chat.page.upload_bytes } else { 0 };
     Json(json!({
         "channel": &*chat.channel, "nodes": nodes, "access": access,
+        "available": chat.store.outage().is_none(),
         "input": chat.has_input, "upload_bytes": upload_bytes,
     }))
 }
