@@ -187,18 +187,23 @@ async fn ap2_after_a_kill_or_a_hang_another_node_finishes_the_same_bubble() {
     page.goto(&format!("{home}/chat?chat=ann")).await.unwrap();
     connected(&page).await;
     say(&page, "/stream").await;
-    let written_by = |pid| format!("q('[aria-busy] strong')?.textContent === '{pid}'");
-    until(&page, &written_by(cluster.nodes[0].pid())).await;
-    eval(&page, "(window.bubble = q('[aria-busy]'), null)").await;
-    cluster.nodes[0].kill();
-    until(&page, "bubble.isConnected && bubble.textContent.includes('has taken over')").await;
-    assert_ne!(node_of(&page).await, home);
+    // The answer starts with the id of the process that writes it. That is usually the page's own node.
+    until(&page, "q('[aria-busy] strong')").await;
+    let writer = "(window.bubble = q('[aria-busy]')).querySelector('strong').textContent";
+    let pid: u32 = eval(&page, writer).await.as_str().unwrap().parse().unwrap();
+    let killed = cluster.nodes.iter().position(|node| node.pid() == pid).unwrap();
+    cluster.nodes[killed].kill();
+    let is_replaced =
+        format!("Number(bubble.querySelector('strong')?.textContent ?? {pid}) !== {pid}");
+    until(&page, &format!("bubble.isConnected && {is_replaced}")).await;
+    assert_ne!(node_of(&page).await, cluster.nodes[killed].public_base());
 
-    page.find(Locator::Css("#stop")).await.unwrap().click().await.unwrap();
+    // On a slow machine, the answer may be complete by now.
+    eval(&page, "q('#stop').click()").await;
     until(&page, "bubble.dataset.number === '1' && all('#log > li').length === 2").await;
 
     // The page leaves a node that hangs. Its clock is held back, so that no missed ping or timeout is the reason.
-    cluster.restart(0).await;
+    cluster.restart(killed).await;
     cluster.wait_settled().await;
     let current = connected(&page).await;
     let hung = cluster.nodes.iter().find(|node| node.public_base() == current).unwrap();
