@@ -3,6 +3,7 @@
 //! The text is parsed into a flat list of [nodes](parse::Node), which become either [runs](super::Run) or HTML. The runs
 //! are complete without the fields that only Markdown sets, so a bot of an earlier release can send them.
 
+mod backslashes;
 mod html;
 mod inline;
 mod lines;

@@ -15,6 +15,7 @@ pub(super) fn write(nodes: &[Node]) -> String {
             }
             Node::Start(container) => html.extend(["<", name(*container), ">"]),
             Node::End(container) => html.extend(["</", name(*container), ">"]),
+            Node::Number(number) => html += &format!("</ol><ol start=\"{number}\">"),
             Node::Text { heading: 0, runs } if starts_item => inline(&mut html, runs),
             Node::Text { heading, runs } => {
                 let tag = if *heading == 0 { "p".to_owned() } else { format!("h{heading}") };

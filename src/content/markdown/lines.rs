@@ -37,6 +37,11 @@ pub(super) fn runs(nodes: Vec<Node>) -> Vec<Run> {
                 lines.open.pop();
                 lines.shared = lines.shared.min(lines.open.len());
             }
+            Node::Number(number) => {
+                if let Some(Open::List(next)) = lines.open.last_mut() {
+                    *next = Some(number);
+                }
+            }
             Node::Text { heading, runs } => lines.text(runs, heading),
             Node::Code { language, text } => lines.code(language, text),
             Node::Rule => lines.text(vec![Run::plain(RULE)], 0),

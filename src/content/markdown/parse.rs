@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use pulldown_cmark::{Alignment, CodeBlockKind, Event, LinkType, Tag, TagEnd};
 
+use super::backslashes;
 use super::inline::Inline;
 use super::source::{guarded, parser, prepared, visible};
 use crate::content::Run;
@@ -21,6 +22,8 @@ pub(super) const CHECKED: &str = "☑ ";
 pub(super) enum Node {
     Start(Container),
     End(Container),
+    /// The number of the next list item, if it does not follow from the previous one.
+    Number(u64),
     /// A paragraph, or a heading of level 1 to 6.
     Text {
         heading: u8,
@@ -52,7 +55,7 @@ impl Node {
     pub(super) fn is_visible(&self) -> bool {
         let shows = |text: &str| text.chars().any(|c| !c.is_whitespace() && !is_formatting(c));
         match self {
-            Self::Start(_) | Self::End(_) => false,
+            Self::Start(_) | Self::End(_) | Self::Number(_) => false,
             Self::Text { runs, .. } => runs.iter().any(|run| shows(&run.text)),
             Self::Code { text, .. } => shows(text),
             Self::Rule => true,
@@ -77,10 +80,20 @@ pub(super) fn literal(source: &str) -> Vec<Node> {
 fn read(source: &str) -> Vec<Node> {
     let mut reader = Reader { source, ..Reader::default() };
     let mut events = parser(source).into_offset_iter();
-    let mut used = HashSet::new();
+    let (mut used, backslashes) = (HashSet::new(), backslashes::literal(source));
     while let Some((event, range)) = events.next() {
         if let Event::Start(Tag::Link { id, .. } | Tag::Image { id, .. }) = &event {
             used.extend(events.reference_definitions().get(id).map(|found| found.span.start));
+        }
+        let escape = match &event {
+            Event::Text(text) if text.starts_with(|c: char| c.is_ascii_punctuation()) => {
+                range.start.checked_sub(1).filter(|_| reader.code.is_none())
+            }
+            Event::HardBreak => Some(range.start),
+            _ => None,
+        };
+        if escape.is_some_and(|at| backslashes.binary_search(&at).is_ok()) {
+            reader.inline.text("\\");
         }
         reader.read(event, range);
     }
@@ -149,7 +162,10 @@ impl Reader<'_> {
             }
             Tag::BlockQuote(_) => self.start_container(Container::Quote),
             Tag::List(first) => self.start_container(Container::List(first)),
-            Tag::Item => self.start_container(Container::Item),
+            Tag::Item => {
+                self.number(range);
+                self.start_container(Container::Item);
+            }
             Tag::CodeBlock(kind) => {
                 self.end_text(0);
                 self.code = Some((language(&kind), String::new()));
@@ -207,6 +223,20 @@ impl Reader<'_> {
 
     fn row(&mut self) -> Option<&mut Vec<Vec<Run>>> {
         self.table.as_mut()?.rows.last_mut()
+    }
+
+    /// Keeps an item's number, which may be a rank or a date. CommonMark would count up from the first item.
+    fn number(&mut self, item: Range<usize>) {
+        let Some(Some(Container::List(Some(last)))) = self.open.last_mut() else { return };
+        let item = self.source.get(item).unwrap_or_default().trim_start();
+        let digits = item.split(|c: char| !c.is_ascii_digit()).next().unwrap_or_default();
+        let Ok(number) = digits.parse() else { return };
+        let last = std::mem::replace(last, number);
+        // A list in which every item has the number 1 is meant to be counted.
+        let follows = number == last + 1 || (number, last) == (1, 1);
+        if !follows && matches!(self.nodes.last(), Some(Node::End(Container::Item))) {
+            self.nodes.push(Node::Number(number));
+        }
     }
 
     fn start_container(&mut self, container: Container) {

@@ -30,12 +30,34 @@ fn cleaned(source: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
+/// Lets a code block in the language `markdown` contain code blocks that name their language.
+///
+/// Models use three backticks for both. A [`FILLER`] keeps the inner fence from closing the outer block.
+fn with_nested_fences(source: &str) -> String {
+    let (mut nested, mut depth) = (String::with_capacity(source.len()), 0_usize);
+    for line in source.split_inclusive('\n') {
+        let text = line.trim_start_matches(' ');
+        nested += &line[..line.len() - text.len()];
+        match text.trim_end().strip_prefix("```") {
+            Some("") => {
+                nested.extend((depth > 1).then_some(FILLER));
+                depth = depth.saturating_sub(1);
+            }
+            Some(longer) if longer.contains('`') => depth = 0,
+            Some(language) if depth > 0 || matches!(language, "markdown" | "md") => depth += 1,
+            _ => {}
+        }
+        nested += text;
+    }
+    nested
+}
+
 /// Cleans the text, and lets `**` and `~~` work between punctuation or an emoji and a letter.
 ///
 /// CommonMark requires a space there, which Chinese, Japanese and Korean text does not have:
 /// `**注意：**这是`. A [`FILLER`] on the side of the punctuation lifts that requirement.
 pub(super) fn prepared(source: &str) -> String {
-    let source = cleaned(source);
+    let source = with_nested_fences(&cleaned(source));
     let is_sign = |c: char| c != '\\' && !c.is_alphanumeric() && !c.is_whitespace();
     let (mut prepared, mut rest) = (String::with_capacity(source.len()), source.as_str());
     while let Some(at) = rest.find(['*', '~']) {
