@@ -18,11 +18,14 @@ use crate::bot::calls::{Call, CallError};
 use crate::bot::delivery::tags::{STREAM_PREFIX, digest};
 use crate::bot::error::{ReplyError, Result, StreamError};
 use crate::bot::turn::scope::Scope;
-use crate::content::{Content, ContentError, fit};
-use crate::provider::render_preview;
+use crate::content::{Content, ContentError, Platform, fit};
+use crate::provider::{ContentBody, render_preview};
+use crate::types::VALUE_BYTES_MAX;
 
 /// The result type in a stream's record. No Rust type has this name.
 const RESULT_TYPE: &str = "a stream";
+/// The space for what is added to a reply when it is sent, such as its tag and participant.
+const ENVELOPE_BYTES: usize = 16 * 1024;
 
 /// The handler or step that streams.
 pub(super) struct Source {
@@ -154,20 +157,29 @@ fn render(scope: &Scope, recorded: &Recorded, is_markdown: bool) -> Option<Conte
         true => Content::markdown(recorded.text.as_str()),
         false => render_preview(&recorded.text, is_markdown),
     };
-    match scope.platform().map(|platform| fit(&content, platform)) {
+    let check = |platform| fit(&content, platform).map(|parts| is_storable(parts, platform));
+    match scope.platform().map(check) {
         _ if content.text.trim().is_empty() => None,
         Some(Err(ContentError::Empty { .. })) => None,
-        // The answer has been paid for, so a platform that rejects its formatting gets the source.
-        Some(Err(_)) => Some(Content::text(recorded.text.as_str())),
-        Some(Ok(_)) | None => Some(content),
+        // The answer has been paid for, so the source is sent if its formatting is rejected or too large.
+        Some(Err(_) | Ok(false)) => Some(Content::text(recorded.text.as_str())),
+        Some(Ok(true)) | None => Some(content),
     }
+}
+
+/// Returns `true` if each part is within the size limit of a reply. Dense formatting multiplies the size of a text.
+fn is_storable(parts: Vec<Content>, platform: &Platform) -> bool {
+    let bytes = |part| ContentBody::new(part, None, platform).encode().len();
+    parts.into_iter().all(|part| bytes(part) + ENVELOPE_BYTES <= VALUE_BYTES_MAX)
 }
 
 /// Replaces the stream's preview with its final reply.
 async fn send(scope: &Scope, recorded: &Recorded, is_markdown: bool) -> Result<(), ReplyError> {
     let id = &recorded.id;
     let Some(mut content) = render(scope, recorded, is_markdown) else {
-        if scope.close_preview(id) {
+        // After a stop, the messages of an interrupted attempt are the only copy of the text so far.
+        let keeps_preview = recorded.is_stopped && previews::uses_edits(scope);
+        if scope.close_preview(id) && !keeps_preview {
             scope.withdraw_preview(id).await;
         }
         return Ok(());
