@@ -25,7 +25,7 @@ const APPROVAL_TIMEOUT: Duration = Duration::from_secs(48 * 3_600);
 pub(crate) type Shop = Arc<dyn Fn(&str, String) + Send + Sync>;
 
 fn prompt(history: Vec<PastMessage>) -> Vec<Value> {
-    let past = history.into_iter().map(|past| match past.entry {
+    let past = PastMessage::for_prompt(history).into_iter().map(|past| match past.entry {
         Some(HistoryEntry::ToolCall { data, .. } | HistoryEntry::ToolResult { data, .. }) => data,
         _ => json!({ "role": past.role(), "content": past.text }),
     });

@@ -1,7 +1,7 @@
 //! The last messages of a chat, for handlers that need to know what was said: one row a chat, written in the
 //! commit that ends each turn.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +60,34 @@ impl PastMessage {
             (Some(HistoryEntry::ToolResult { .. }), _) => "tool",
             (Some(HistoryEntry::Note { .. }), _) => "system",
         }
+    }
+
+    /// Arranges a history's tool calls as model APIs require them.
+    ///
+    /// Each result directly follows its call. A call is omitted if it has no result, or if no user
+    /// message precedes it. Messages without text are omitted too.
+    pub fn for_prompt(history: Vec<Self>) -> Vec<Self> {
+        let mut pairs: Vec<(Self, Option<Self>)> = Vec::new();
+        let (mut unanswered, mut has_user) = (HashMap::new(), false);
+        for past in history {
+            match &past.entry {
+                Some(HistoryEntry::ToolCall { id, .. }) if has_user => {
+                    unanswered.insert(id.clone(), pairs.len());
+                }
+                Some(HistoryEntry::ToolResult { id, .. }) => {
+                    if let Some(call) = unanswered.remove(id) {
+                        pairs[call].1 = Some(past);
+                    }
+                    continue;
+                }
+                None if past.text.is_empty() => continue,
+                _ => has_user |= past.from == Speaker::User,
+            }
+            pairs.push((past, None));
+        }
+        let is_call = |past: &Self| matches!(past.entry, Some(HistoryEntry::ToolCall { .. }));
+        pairs.retain(|(past, result)| result.is_some() || !is_call(past));
+        pairs.into_iter().flat_map(|(past, result)| [Some(past), result]).flatten().collect()
     }
 }
 
