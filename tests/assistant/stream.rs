@@ -8,6 +8,8 @@ mod failures;
 mod platforms;
 #[path = "stream/previews.rs"]
 mod previews;
+#[path = "reports.rs"]
+mod reports;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
