@@ -24,7 +24,7 @@ fi
 "$dir/llama/bin/llama-server" --model "$dir/model.gguf" --host 127.0.0.1 --port "$port" \
   --threads "${MODEL_THREADS:-1}" --ctx-size 4096 --n-predict 200 >"$dir/server.log" 2>&1 &
 server=$!
-trap 'kill "$server" 2>/dev/null' EXIT
+trap 'kill "$server" 2>/dev/null && wait "$server"' EXIT
 until grep -q 'server is listening' "$dir/server.log"; do
   kill -0 "$server" 2>/dev/null || { tail "$dir/server.log" >&2; exit 1; }
   sleep 0.2
