@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use botmesh::bot::{Bot, Coordination};
+use botmesh::clock::ManualClock;
 use botmesh::testing::{CrashTest, MemoryCoordinator, MemoryHub, ScriptedProvider, ScriptedUser};
 use futures_util::{Stream, StreamExt as _, stream};
 use parking_lot::Mutex;
@@ -31,11 +32,15 @@ struct Shop {
 impl Shop {
     async fn open() -> (Self, ModelServer) {
         let server = ModelServer::start().await;
-        (Self::with(Model::new(&server.url, "small".into(), "key".into())).await, server)
+        (
+            Self::with(MemoryHub::new(), Model::new(&server.url, "small".into(), "key".into()))
+                .await,
+            server,
+        )
     }
 
-    async fn with(model: Model) -> Self {
-        let (hub, chat) = (MemoryHub::new(), ScriptedProvider::new("chat"));
+    async fn with(hub: MemoryHub, model: Model) -> Self {
+        let chat = ScriptedProvider::new("chat");
         let requests = Arc::new(Mutex::new(Vec::new()));
         let log = requests.clone();
         let shop: example::Shop = Arc::new(move |_, request| log.lock().push(request));
@@ -199,11 +204,13 @@ async fn ae4_a_slow_answer_arrives_but_a_stalled_or_endless_one_fails() {
         (slow(word, 1, hour), SORRY.to_owned(), 5),
         (slow(thought, usize::MAX, second), SORRY.to_owned(), 1),
     ] {
-        let shop = Shop::with(model).await;
+        let clock = ManualClock::new();
+        let shop = Shop::with(MemoryHub::with_clock(clock.clone()), model).await;
         shop.ann.says("Hello").await;
         let began = tokio::time::Instant::now();
         while shop.ann.heard_texts().is_empty() && began.elapsed() < hour {
-            tokio::time::sleep(second).await;
+            tokio::time::sleep(second / 4).await;
+            clock.advance(second / 4);
         }
         assert_eq!(shop.ann.heard_texts(), [reply]);
         assert_eq!(calls.load(Ordering::SeqCst), attempts);
@@ -292,7 +299,7 @@ fn ae5_a_crash_at_any_commit_neither_repeats_nor_loses_a_refund() {
     let test = CrashTest::new(|builder, calls| {
         let model = simulated(|request| {
             let function = json!({ "name": "refund", "arguments": r#"{"order":"B42"}"# });
-            let call = json!({ "id": uuid::Uuid::new_v4(), "function": function });
+            let call = json!({ "id": "call-1", "function": function });
             stream::iter([match request["tools"].is_null() {
                 true => json!({ "content": "Refunded." }),
                 false => json!({ "content": "Of course.", "tool_calls": [call] }),
