@@ -125,10 +125,11 @@ impl Reader {
         let choice = &chunk["choices"][0];
         for piece in choice["delta"]["tool_calls"].as_array().into_iter().flatten() {
             let call = self.calls.entry(piece["index"].as_u64().unwrap_or(0)).or_default();
-            if call.id.is_empty() {
-                call.id += text(&piece["id"]);
+            // Some servers repeat the id and the name in every piece, and some send no id.
+            if call.name.is_empty() {
+                call.id = piece["id"].as_str().filter(|id| !id.is_empty()).unwrap_or("call").into();
+                call.name = text(&piece["function"]["name"]).into();
             }
-            call.name += text(&piece["function"]["name"]);
             call.arguments += text(&piece["function"]["arguments"]);
         }
         let content = text(&choice["delta"]["content"]).to_owned();
@@ -139,7 +140,8 @@ impl Reader {
                 self.calls.clear();
                 (content + CUT_OFF, true)
             }
-            _ => (content, true),
+            "stop" | "eos" | "tool_calls" => (content, true),
+            reason => return Err(format!("the model's answer ended with {reason:?}").into()),
         })
     }
 

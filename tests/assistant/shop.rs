@@ -118,6 +118,7 @@ async fn ae4_a_failed_unfinished_or_empty_answer_is_retried_and_never_stored() {
             match fault {
                 "killed" => drop(answer),
                 "body ends" => answer.end_body().await,
+                "abort" => answer.finish("abort").await,
                 "no finish reason" => answer.done().await,
                 _ => {
                     match fault {
@@ -140,6 +141,7 @@ async fn ae4_a_failed_unfinished_or_empty_answer_is_retried_and_never_stored() {
         "loading",
         "empty",
         "killed",
+        "abort",
         "body ends",
         "no finish reason",
         "error",
@@ -225,6 +227,8 @@ async fn ae5_a_tool_call_is_run_however_the_server_ends_it() {
         shop.ann.says("Refund A17").await;
         let mut answer = model.stream().await;
         answer.tool_call(index, "refund", A17).await;
+        let repeated = json!({ "index": index, "id": null, "function": { "name": "refund" } });
+        answer.delta(json!({ "tool_calls": [repeated] })).await;
         match reason {
             Some(reason) => answer.finish(reason).await,
             None => answer.done().await,
