@@ -149,7 +149,7 @@ async fn ae4_a_failed_unfinished_or_empty_answer_is_retried_and_never_stored() {
         "endless line",
         "truncated call",
     ];
-    futures_util::future::join_all(faults.map(|fault| case(fault))).await;
+    futures_util::future::join_all(faults.map(case)).await;
 }
 
 #[tokio::test]
