@@ -6,9 +6,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::load::Spread;
-use super::mode::{Kill, Mode, Takeover};
+use super::mode::{Case, Kill, Mode, Takeover};
 use super::net::Net;
-use super::suspicions::Case;
 use crate::cli::node_args::RunArgs;
 
 /// What `bench` measures.

@@ -183,3 +183,14 @@ pub(crate) enum Strike {
     /// Its packets are dropped until the network is healed; its process goes on.
     Partition(Partition),
 }
+
+/// A condition under which healthy nodes are slow to respond.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+pub(crate) enum Case {
+    /// Every CPU is saturated, and a neighbor writes and syncs large files. This affects the whole machine.
+    Busy,
+    /// The links between the nodes have 80 ms round trips and lose 1% of their packets.
+    Lossy,
+    /// Handlers block their threads for 2 s.
+    Blocking,
+}

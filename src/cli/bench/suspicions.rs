@@ -21,6 +21,7 @@ use super::group::{Group, Setup, Takeovers};
 use super::leases::Spinning;
 use super::load::{Load, LoadOptions, Spread};
 use super::member::BLOCK;
+use super::mode::Case;
 use super::net::Network;
 use super::relay::Relay;
 use super::report::Report;
@@ -35,17 +36,6 @@ const LOAD: LoadOptions = LoadOptions { spread: Spread::Affine, rate: 3, chats: 
 const BURSTS_APART_MS: std::ops::Range<u64> = 2_000..8_000;
 /// The size of the file that the neighbor writes and syncs.
 const NEIGHBOR_MIB: u64 = 256;
-
-/// A condition under which healthy nodes are slow to respond.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub(crate) enum Case {
-    /// Every CPU is saturated, and a neighbor writes and syncs large files. This affects the whole machine.
-    Busy,
-    /// The links between the nodes have 80 ms round trips and lose 1% of their packets.
-    Lossy,
-    /// Handlers block their threads for 2 s.
-    Blocking,
-}
 
 impl Case {
     fn method(self, heartbeat: Duration) -> String {
