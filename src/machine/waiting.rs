@@ -8,7 +8,16 @@ use super::records::JournalRecord;
 use super::reply::Effect;
 use super::state::Machine;
 use super::tables::TicketKey;
-use crate::types::{Prefix, TicketId};
+use crate::types::{Prefix, RowKey, Table, TicketId};
+
+/// The start of the row keys that stand for journaled messages in a store's commit. A ticket number follows.
+pub(crate) const AMEND_ROWS: &str = "botmesh.amend/";
+
+/// Returns the ticket if `row` stands for a journaled message.
+pub(crate) fn amended(row: &RowKey) -> Option<TicketId> {
+    let number = row.key.strip_prefix(AMEND_ROWS).filter(|_| row.table == Table::Kv)?;
+    number.parse().ok().map(TicketId)
+}
 
 /// The size of the bodies after which a page of waiting messages ends.
 const PAGE_BYTES: usize = 256 * 1024;

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::errors::{check_rekey, check_sizes, failed, refused, took_effect};
 use super::{
     Authority, Claim, CommitError, Consistency, Feature, FencedLock, Op, RekeyError, Store,
-    StoreError, Taken, files, waiting,
+    StoreError, Taken, files,
 };
 use crate::clock::BootInstant;
 use crate::coordinator::error::LostReason;
@@ -26,6 +26,7 @@ use crate::group::{
 use crate::machine::command::Table;
 use crate::machine::paged::Fetch;
 use crate::machine::records::{DeadLetter, JournalRecord, OutboxEntry, Row, TaskView as Task};
+use crate::machine::waiting::amended;
 use crate::machine::{
     Authority as Holding, Command, LEVEL_11, LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, Machine,
     Op as Step, QueueKey, QueueKind, Reply, RowKey as Key, UnsentReplies,
@@ -89,7 +90,7 @@ impl GroupStore {
     /// Returns a chat's queue, unless an older node would end the connection over a query for it.
     fn readable_queue(&self, chat: &ChatKey) -> Result<QueueKey, StoreError> {
         if !self.has_namespace_level(LEVEL_11) {
-            return Err(StoreError::Unsupported { what: waiting::WHAT });
+            return Err(StoreError::Unsupported { what: super::QUEUES });
         }
         Ok(QueueKey { kind: QueueKind::Turn, prefix: self.prefix.clone(), name: chat.canonical() })
     }
@@ -181,11 +182,11 @@ impl GroupStore {
     pub(super) fn step(&self, op: Op) -> Step {
         let prefix = self.prefix.clone();
         match op {
-            Op::Put { row, value, expect, ttl_ms } => match waiting::amended(&row) {
+            Op::Put { row, value, expect, ttl_ms } => match amended(&row) {
                 Some(ticket) => Step::Amend { prefix, ticket, body: Some(value) },
                 None => Step::Put { row: self.key(row), value, expect, ttl_ms },
             },
-            Op::Delete { row, expect } => match waiting::amended(&row) {
+            Op::Delete { row, expect } => match amended(&row) {
                 Some(ticket) => Step::Amend { prefix, ticket, body: None },
                 None => Step::Delete { row: self.key(row), expect },
             },

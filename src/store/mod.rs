@@ -323,6 +323,8 @@ pub struct Claim {
     pub attempt: u32,
 }
 
+const QUEUES: &str = "reading a chat's queue";
+
 /// Entries of an outbox page if their size is not known in advance.
 const OUTBOX_PAGE: usize = 8;
 /// Bytes after which a page ends if it is.
@@ -405,12 +407,12 @@ pub trait Store: Send + Sync + 'static {
         _after: TicketId,
         _limit: usize,
     ) -> Result<Vec<(TicketId, JournalRecord)>, StoreError> {
-        Err(StoreError::Unsupported { what: waiting::WHAT })
+        Err(StoreError::Unsupported { what: QUEUES })
     }
 
     /// Waits until [`Store::waiting_messages`] has a message. The default returns `Unsupported`.
     async fn wait_for_message(&self, _chat: &ChatKey, _after: TicketId) -> Result<(), StoreError> {
-        Err(StoreError::Unsupported { what: waiting::WHAT })
+        Err(StoreError::Unsupported { what: QUEUES })
     }
 
     /// Returns up to `limit` entries that follow entry number `after`, in order, from this node's

@@ -10,6 +10,7 @@ use super::{Expect, Op, user_key};
 use crate::machine::calls::{CALLS_SUFFIX, SALT_ROW};
 use crate::machine::deadline_rows::DEADLINE_ROWS;
 use crate::machine::files::FILE_ROWS;
+use crate::machine::waiting::AMEND_ROWS;
 use crate::types::{ChatKey, RowKey, Table};
 
 /// Who a kind of data belongs to, and how one chat's part of it is found.
@@ -122,7 +123,7 @@ row_kinds! {
     /// The earliest time of the next attempt at a message or job. It names no chat, and expires at that time.
     RETRY_DELAYS = ("retry_delays", "botmesh.retry/", Owner::Bot);
     /// Never stored: a write to this key changes a journaled message. See `store/waiting.rs`.
-    AMENDMENTS = ("amendments", "botmesh.amend/", Owner::Bot);
+    AMENDMENTS = ("amendments", AMEND_ROWS, Owner::Bot);
     CALL_SALT = ("call_salt", SALT_ROW, Owner::Bot);
     JOB_CALLS = ("job_calls", "botmesh.job-calls/", Owner::Bot);
     SHARED_STATE = ("shared", "botmesh.shared/", Owner::Bot);

@@ -4,9 +4,7 @@
 
 use super::row_kinds::AMENDMENTS;
 use super::{Expect, Op};
-use crate::types::{RowKey, TicketId};
-
-pub(super) const WHAT: &str = "reading a chat's queue";
+use crate::types::TicketId;
 
 impl Op {
     /// Replaces the body of the turn's message, or of a message that waits behind it.
@@ -18,10 +16,4 @@ impl Op {
     pub(crate) fn consume(ticket: TicketId) -> Self {
         Self::Delete { row: AMENDMENTS.row(ticket.0), expect: Expect::Any }
     }
-}
-
-/// Returns the ticket if `row` stands for a journaled message.
-pub(super) fn amended(row: &RowKey) -> Option<TicketId> {
-    let number: u64 = row.key.strip_prefix(AMENDMENTS.prefix())?.parse().ok()?;
-    (*row == AMENDMENTS.row(number)).then_some(TicketId(number))
 }
