@@ -26,6 +26,9 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// The result type of handlers and steps. The `?` operator converts any error into it.
 pub type Result<T = (), E = BoxError> = std::result::Result<T, E>;
 
+/// The errors of one chain of sources that are searched, because a chain can be a cycle.
+const SOURCES_MAX: usize = 32;
+
 /// A reference-counted error that several event listeners can share.
 pub type SharedError = Arc<dyn std::error::Error + Send + Sync>;
 

@@ -47,7 +47,7 @@ pub(crate) fn apply_defaults(options: &Coordination, layers: &Layers, settings: 
     }
 }
 
-/// Returns the minimum wait before a takeover, or `None` if takeover is off.
+/// Returns the minimum wait before a takeover, or `None` if takeover is off. Logs the reason if there will be no takeovers.
 fn takeover(
     options: &Coordination,
     layers: &Layers,
@@ -55,12 +55,26 @@ fn takeover(
 ) -> Result<Option<Duration>, Failure> {
     // A longer heartbeat interval indicates slow links or disks.
     let default = Takeover::DEFAULT_WAIT.max(settings.beat * 8);
-    Ok(match TakeoverSetting::read(layers, settings.lease)? {
-        Some(TakeoverSetting::Off) => None,
-        Some(TakeoverSetting::On) => Some(default),
-        Some(TakeoverSetting::After(wait)) => Some(wait),
-        None => options.takeover.unwrap_or((!layers.is_set("lease")).then_some(default)),
-    })
+    let (wait, why_off) = match (TakeoverSetting::read(layers, settings.lease)?, options.takeover) {
+        (Some(TakeoverSetting::Off), _) => (None, "the `takeover` setting is off"),
+        (Some(TakeoverSetting::After(wait)), _) => (Some(wait), ""),
+        (None, Some(wait)) => (wait, "the program's `Coordination` does not enable it"),
+        (None, None) if layers.is_set("lease") => (None, "`lease` is set and `takeover` is not"),
+        (Some(TakeoverSetting::On), _) | (None, None) => (Some(default), ""),
+    };
+    let lease = settings.lease;
+    match wait {
+        None => tracing::info!(
+            "takeover is off, because {why_off}; if this server is lost, its chats wait for the \
+             lease of {lease:?}; set `takeover` to \"on\" for a faster failover"
+        ),
+        Some(wait) if wait >= lease => tracing::warn!(
+            "takeover has no effect, because the lease of {lease:?} expires before the wait of \
+             {wait:?}; set a shorter `takeover` or a longer `lease`"
+        ),
+        Some(_) => {}
+    }
+    Ok(wait)
 }
 
 /// The author's bot, checked for options that a node cannot use.
@@ -173,7 +187,8 @@ fn apply_page_settings(page: &mut ChatPage, layers: &Layers) -> Result<(), Failu
     let embedders = |text: &str| match text {
         "any" => Ok(ChatPage::new()),
         "off" => Ok(ChatPage::new().embed_on([""; 0])),
-        list => checked(ChatPage::new().embed_on(list.split(',').map(str::trim))),
+        list => checked(ChatPage::new().embed_on(list.split(',').map(str::trim)))
+            .map_err(|fix| format!("{fix}, \"any\" or \"off\"")),
     };
     if let Some(set) = layers.read("webchat_embed", embedders)? {
         page.embedders = set.embedders;

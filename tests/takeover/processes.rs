@@ -176,6 +176,10 @@ async fn tw3_takeover_is_on_by_default_and_off_if_only_the_lease_is_set() {
     until("eight heartbeats", async || metric(&cluster, 4, WAIT).await >= 0.8).await;
     // These nodes started first, so they have had the most time to opt in.
     assert_eq!([metric(&cluster, 0, WAIT).await, metric(&cluster, 1, WAIT).await], [0.0, 0.0]);
+    let logs = [0, 1, 3].map(|node| cluster.nodes[node].printed());
+    assert!(logs[0].contains("takeover is off, because `lease` is set"), "{}", logs[0]);
+    assert!(logs[1].contains("takeover is off, because the `takeover` setting"), "{}", logs[1]);
+    assert!(!logs[2].contains("takeover is off"), "{}", logs[2]);
 
     let status = std::process::Command::new(env!("CARGO_BIN_EXE_botmesh"))
         .args(["status", "--cluster", &cluster.nodes[2].cluster.to_string(), "--secret-file"])

@@ -178,3 +178,18 @@ async fn tw3_takeover_starts_when_the_last_node_is_upgraded() {
     stop(n2).await;
     stop(n1).await;
 }
+
+#[test]
+fn tw3_a_node_warns_if_its_lease_expires_before_the_default_wait() {
+    let dir = tempfile::tempdir().unwrap();
+    // The invalid origin ends the node after it has read both settings.
+    let output = std::process::Command::new(env!("CARGO_BIN_EXE_botmesh"))
+        .args(["run", "--bootstrap", "--heartbeat-interval=2s", "--webchat-embed=*", "--dir"])
+        .arg(dir.path())
+        .args(["--public", &free_address().to_string(), "--cluster", &free_address().to_string()])
+        .output()
+        .unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(log.contains("the lease of 15s expires before the wait of 16s"), "{log}");
+    assert!(log.contains("without a path, \"any\" or \"off\""), "{log}");
+}

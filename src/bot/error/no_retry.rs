@@ -1,7 +1,8 @@
 //! The error with which a handler or step declines a retry.
 
-use super::retry_after::sources;
-use super::{BoxError, RuntimeError, StreamError};
+use std::error::Error;
+
+use super::{BoxError, SOURCES_MAX, StreamError};
 
 /// An error that turns the message into a dead letter at once, because a retry cannot succeed.
 ///
@@ -21,7 +22,7 @@ use super::{BoxError, RuntimeError, StreamError};
 /// ```
 #[doc(alias("permanent", "terminal", "non_retryable"))]
 #[derive(Debug, thiserror::Error)]
-#[error("{source}; not retrying")]
+#[error("{source}")]
 pub struct NoRetry {
     source: BoxError,
 }
@@ -32,9 +33,9 @@ impl NoRetry {
         Self { source: cause.into() }
     }
 
-    /// Returns `true` if the handler or step failed with an error that is never retried.
-    pub(crate) fn is_requested_by(error: &RuntimeError) -> bool {
-        sources(error).any(|error| {
+    /// Returns `true` if the error of a handler or step, or one of its sources, is never retried.
+    pub(super) fn is_requested_by(error: &(dyn Error + 'static)) -> bool {
+        std::iter::successors(Some(error), |&error| error.source()).take(SOURCES_MAX).any(|error| {
             error.is::<Self>()
                 || matches!(
                     error.downcast_ref(),

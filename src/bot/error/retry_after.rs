@@ -9,12 +9,10 @@ use jiff::civil::DateTime;
 use jiff::fmt::rfc2822::DateTimeParser;
 use jiff::tz::TimeZone;
 
-use super::{BoxError, RuntimeError};
+use super::{BoxError, RuntimeError, SOURCES_MAX};
 
 /// The bytes of a header that are read. A valid value is much shorter.
 const HEADER_BYTES_MAX: usize = 64;
-/// The errors of one chain of sources that are searched, because a chain can be a cycle.
-const SOURCES_MAX: usize = 32;
 
 /// An error that delays the retry of a handler, step or job, for example after an HTTP 429 response.
 ///
@@ -97,7 +95,7 @@ impl RetryAfter {
 }
 
 /// Returns the error of a failed handler, step or job, followed by its sources.
-pub(super) fn sources(error: &RuntimeError) -> impl Iterator<Item = &(dyn Error + 'static)> {
+fn sources(error: &RuntimeError) -> impl Iterator<Item = &(dyn Error + 'static)> {
     let first: Option<&(dyn Error + 'static)> = match error {
         RuntimeError::Handler { source, .. }
         | RuntimeError::Step { source, .. }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{EnterError, ReplyError, SharedError, SignalError};
+use super::{EnterError, NoRetry, ReplyError, SharedError, SignalError};
 use crate::coordinator::CoordinationError;
 use crate::provider::SendError;
 use crate::store::{CommitError, StoreError};
@@ -10,6 +10,14 @@ use crate::store::{CommitError, StoreError};
 /// What follows a failure while a message is handled.
 const AGAIN: &str =
     "if durability is on, the message is retried, and dead-lettered if its last attempt fails";
+
+/// Returns what follows this error of a handler or step.
+fn outcome(source: &SharedError) -> &'static str {
+    match NoRetry::is_requested_by(&**source) {
+        true => "the message is not retried, and is dead-lettered if durability is on",
+        false => AGAIN,
+    }
+}
 
 /// Returns how to raise a step timeout.
 fn raise_timeout(is_default: bool) -> &'static str {
@@ -34,7 +42,7 @@ pub enum RuntimeError {
     #[error(transparent)]
     Coordination(#[from] CoordinationError),
     /// A handler returned an error. With durability, the message is retried.
-    #[error("handler {route} failed for {chat} (attempt {attempt}): {source}; {AGAIN}")]
+    #[error("handler {route} failed for {chat} (attempt {attempt}): {source}; {}", outcome(.source))]
     Handler {
         /// The chat key.
         chat: String,
@@ -47,8 +55,8 @@ pub enum RuntimeError {
     },
     /// A step returned an error. With durability, the message is retried.
     #[error(
-        "step {step} of flow {flow} failed for {chat} (attempt {attempt}): {source}; \
-         {AGAIN}"
+        "step {step} of flow {flow} failed for {chat} (attempt {attempt}): {source}; {}",
+        outcome(.source)
     )]
     Step {
         /// The chat key.
@@ -284,4 +292,12 @@ pub enum RuntimeError {
         /// The reason that the provider stopped.
         why: String,
     },
+}
+
+impl RuntimeError {
+    /// Returns `true` if a handler or step failed with an error that is never retried.
+    pub(crate) fn declines_retry(&self) -> bool {
+        matches!(self, Self::Handler { source, .. } | Self::Step { source, .. }
+            if NoRetry::is_requested_by(&**source))
+    }
 }

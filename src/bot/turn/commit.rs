@@ -11,7 +11,7 @@ use super::timers;
 use crate::bot::conversation::checkpoint;
 use crate::bot::conversation::checkpoint::Keeping;
 use crate::bot::delivery::send::back_off;
-use crate::bot::error::{EnterError, NoRetry, RetryAfter, RuntimeError};
+use crate::bot::error::{EnterError, RetryAfter, RuntimeError};
 use crate::bot::services::live_chats::{Held, Live, LiveRow};
 use crate::bot::services::send_state::Sender;
 use crate::bot::services::{Phase, retry_delay};
@@ -104,8 +104,7 @@ impl TurnRun {
     fn is_given_up(&self, error: &RuntimeError) -> bool {
         let again = self.runtime.retry_if.as_ref();
         self.scope.journaled().is_some()
-            && (NoRetry::is_requested_by(error)
-                || again.is_some_and(|again| !again(error, self.attempt)))
+            && (error.declines_retry() || again.is_some_and(|again| !again(error, self.attempt)))
     }
 
     /// Returns `true` if another attempt at the message follows a turn that ends this way.

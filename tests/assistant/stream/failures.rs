@@ -1,6 +1,6 @@
 //! Streams that fail, stall, are empty or never end.
 
-use botmesh::bot::{NoRetry, RetryAfter, StreamError};
+use botmesh::bot::{NoRetry, RetryAfter, RuntimeError, StreamError};
 use botmesh::store::StoreExt;
 use futures_util::stream;
 
@@ -162,6 +162,21 @@ async fn as7_an_item_can_delay_or_decline_the_retry() {
     world.model.called().await.fail(NoRetry::new("the prompt is too long"));
     pass(secs(5)).await;
     assert_eq!((world.model.calls(), world.dead_letters().await), (2, 1));
+}
+
+#[test]
+fn as7_the_logged_error_states_whether_the_message_is_retried() {
+    let logged = |source: BoxError| {
+        let (chat, route) = ("ann".to_owned(), "any".to_owned());
+        RuntimeError::Handler { chat, route, attempt: 1, source: source.into() }.to_string()
+    };
+    let failed = |source| StreamError::Failed { name: "a".into(), partial: String::new(), source };
+    let too_long = StreamError::TooLong { name: "a".into(), partial: String::new(), max: 1 };
+    assert!(logged(failed("reset".into()).into()).contains("the message is retried"));
+    for error in [failed(NoRetry::new("HTTP 400").into()), too_long] {
+        let text = logged(error.into());
+        assert!(text.contains("is not retried") && !text.contains("is retried"), "{text}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
