@@ -78,6 +78,8 @@ pub(crate) struct Member {
     pub(crate) change: tokio::sync::Mutex<()>,
     /// Whom this node last took entries or a heartbeat from, and when.
     heard_leader: Mutex<Option<(NodeId, BootInstant)>>,
+    /// The term and id of the newest leader that has contacted this node, and when it first did.
+    newest_leader: Mutex<Option<(u64, NodeId, BootInstant)>>,
     /// Whether it has applied what its first leader had committed; never goes back.
     caught_up: AtomicBool,
     /// Whether the group has had its time to do without this node; never goes back.
@@ -135,6 +137,7 @@ impl Member {
             clock,
             change: tokio::sync::Mutex::new(()),
             heard_leader: Mutex::new(None),
+            newest_leader: Mutex::new(None),
             caught_up: AtomicBool::new(false),
             prepared_stop: AtomicBool::new(false),
             has_outage: AtomicBool::new(false),
@@ -187,6 +190,20 @@ impl Member {
     /// Takes note of a message of a leader.
     pub(crate) fn heard_leader(&self, from: NodeId) {
         *self.heard_leader.lock() = Some((from, self.clock.now()));
+    }
+
+    /// Records a leader's message before Raft processes it, which in a new term has to wait for the disk.
+    pub(crate) fn contacted_by(&self, leader: NodeId, term: u64) {
+        let mut newest = self.newest_leader.lock();
+        if newest.is_none_or(|(known, ..)| known < term) {
+            *newest = Some((term, leader, self.clock.now()));
+        }
+    }
+
+    /// Returns the newest leader if it first contacted this node no longer than `age` ago.
+    pub(crate) fn new_leader(&self, age: Duration) -> Option<NodeId> {
+        let (_, leader, since) = (*self.newest_leader.lock())?;
+        (self.clock.now() - since <= age).then_some(leader)
     }
 
     /// Whether this node has applied what its first leader had committed.

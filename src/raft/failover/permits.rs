@@ -19,7 +19,7 @@ use crate::raft::member::{Leader, Member, another_leads};
 use crate::raft::node::shared::NodeState;
 use crate::raft::transport::peers::TrafficClass;
 use crate::raft::transport::rpc::{RpcRequest, RpcResult, answer};
-use crate::types::Incarnation;
+use crate::types::{Incarnation, NodeId};
 
 pub(crate) const PATH: &str = "/raft/permit";
 
@@ -32,6 +32,9 @@ const PIGGYBACK_BEATS: u32 = 6;
 /// The wait that is assumed for a session that has not recorded one.
 const ASSUMED_WAIT_MS: u64 = 400;
 
+/// How long a node asks a new leader that Raft has not accepted yet. After that, a node with a stalled disk is taken over.
+const NEW_LEADER_GRACE: Duration = Duration::from_secs(3);
+
 /// Requests a permit from the leader.
 pub(crate) async fn request(
     member: &Member,
@@ -39,21 +42,24 @@ pub(crate) async fn request(
     deadline: BootInstant,
 ) -> Result<PermitAnswer, Unavailable> {
     let within = deadline - member.clock.now();
+    let ask = |id: NodeId, address: String| async move {
+        let asked = member.peers.call(TrafficClass::Beat, (id, &address), PATH, &session, within);
+        let answer: Result<Option<PermitAnswer>, _> = asked.await;
+        answer.inspect_err(|error| tracing::debug!(%error, "failed to request a permit")).ok()?
+    };
     let granted = async {
-        match member.leader() {
-            Leader::Nobody => None,
-            Leader::Here => grant(member, session).await,
-            Leader::At(id, address) => {
-                let to = (id, address.as_str());
-                let asked = member.peers.call(TrafficClass::Beat, to, PATH, &session, within);
+        match (member.leader(), member.new_leader(NEW_LEADER_GRACE)) {
+            (Leader::Here, _) => grant(member, session).await,
+            (Leader::At(id, address), new) if new.is_none_or(|new| new == id) => {
                 tokio::select! {
                     biased;
-                    answer = asked => answer
-                        .inspect_err(|error| tracing::debug!(%error, "failed to request a permit"))
-                        .unwrap_or(None),
+                    answer = ask(id, address) => answer,
                     () = another_leads(member, Some(id)) => None,
                 }
             }
+            // The new leader is already counting this node's silence, while this node is still storing the new term.
+            (_, Some(new)) => ask(new, member.address_of(new)?).await,
+            (_, None) => None,
         }
     };
     tokio::select! {

@@ -42,6 +42,7 @@ async fn take(inner: &NodeState, notes: &Notes, body: &[u8]) -> Result<Taken, Re
     let asked = RpcRequest::<AppendEntriesRequest<TypeConfig>>::open(inner, body).await?;
     asked.member.peers.levels.led(&asked.from, notes.level.as_ref());
     asked.member.peers.liveness.led(notes.tolerance.as_ref(), asked.member.clock.now());
+    asked.member.contacted_by(asked.from.from, asked.question.vote.leader_id.term);
     if !asked.question.entries.is_empty() {
         has_room(&asked.member)?;
     }
