@@ -81,10 +81,19 @@ impl Delays {
     }
 
     /// Records a granted permit, with its round trip and the silence that the leader measured before it.
-    pub(crate) fn granted(&mut self, now: BootInstant, round_trip: Duration, silence: Duration) {
+    ///
+    /// `absence` is the age of the previous permit. It reveals an outage in which the leader stopped measuring silence
+    /// because it had lost its majority.
+    pub(crate) fn granted(
+        &mut self,
+        now: BootInstant,
+        round_trip: Duration,
+        silence: Duration,
+        absence: Duration,
+    ) {
         self.round_trips.truncate(ROUND_TRIPS - 1);
         self.round_trips.push_front(round_trip);
-        if !self.is_outage(silence) {
+        if !self.is_outage(silence.max(absence)) {
             self.add(now.saturating_sub(round_trip), silence, false);
         }
         self.blocked = Duration::ZERO;
@@ -135,14 +144,14 @@ mod tests {
     #[test]
     fn tk4_only_a_recurring_delay_lengthens_the_wait_and_only_for_two_hours() {
         let mut delays = Delays::default();
-        delays.granted(at(10), Duration::ZERO, SECOND);
+        delays.granted(at(10), Duration::ZERO, SECOND, SECOND);
         assert!(delays.taken_over(at(10), SECOND));
         assert_eq!(delays.wait(at(11), BASE), BASE, "one stall, measured twice");
         assert!(!delays.taken_over(at(30), 5 * SECOND));
         assert_eq!(delays.wait(at(31), BASE), BASE);
         assert!(delays.taken_over(at(100), 2 * SECOND));
         for second in 101..7_200 {
-            delays.granted(at(second), Duration::ZERO, SECOND / 10);
+            delays.granted(at(second), Duration::ZERO, SECOND / 10, SECOND / 10);
             assert_eq!(delays.wait(at(second), BASE), 2 * SECOND);
         }
         assert!(delays.delays.len() <= 4, "{delays:?}");

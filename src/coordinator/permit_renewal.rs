@@ -66,9 +66,10 @@ async fn request(
             biased;
             Some((sent, answer)) = in_flight.next(), if !in_flight.is_empty() => {
                 let Ok(PermitAnswer::Granted { silence, has_peers }) = answer else { continue };
+                let (_, absence) = permit.wait_and_age();
                 shared.takeover.count_pause(permit.granted(sent));
                 let now = clock.now();
-                shared.takeover.delays.lock().granted(now, now - sent, silence);
+                shared.takeover.delays.lock().granted(now, now - sent, silence, absence);
                 // A replica that has never had a peer has nothing to gain from pausing.
                 if has_peers && missing.load(Ordering::Relaxed) > 0 {
                     missing.fetch_sub(1, Ordering::Relaxed);
