@@ -16,5 +16,7 @@ mod permits;
 mod processes;
 #[path = "takeover/remote.rs"]
 mod remote;
+#[path = "takeover/reports.rs"]
+mod reports;
 #[path = "takeover/setting.rs"]
 mod setting;

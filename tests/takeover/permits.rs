@@ -10,20 +10,20 @@ use botmesh::testing::{Replica, Sim, SimCluster};
 use botmesh::types::Prefix;
 use parking_lot::Mutex;
 
-const SECOND: Duration = Duration::from_secs(1);
-const LEASE: Duration = Duration::from_secs(15);
-const STRIDE: Duration = Duration::from_millis(10);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+pub(super) const LEASE: Duration = Duration::from_secs(15);
+pub(super) const STRIDE: Duration = Duration::from_millis(10);
 
 /// What the replicas have done.
 #[derive(Default)]
-struct Record {
-    stats: [TakeoverStats; 3],
+pub(super) struct Record {
+    pub(super) stats: [TakeoverStats; 3],
     /// The host of every poll of the handler and of the job, in order.
-    handler: Vec<usize>,
+    pub(super) handler: Vec<usize>,
     job: Vec<usize>,
 }
 
-type Shared = Arc<Mutex<Record>>;
+pub(super) type Shared = Arc<Mutex<Record>>;
 
 async fn stride(replica: &Replica) {
     replica.clock().sleep_until(replica.clock().now() + STRIDE).await;
@@ -70,7 +70,7 @@ async fn program(replica: Replica, record: Shared, has_job: bool) -> botmesh::Re
     }
 }
 
-fn cluster(seed: u64, has_job: bool) -> (SimCluster, Shared) {
+pub(super) fn cluster(seed: u64, has_job: bool) -> (SimCluster, Shared) {
     let record = Shared::default();
     let shared = record.clone();
     let cluster = SimCluster::new(3).seed(seed);
@@ -78,7 +78,7 @@ fn cluster(seed: u64, has_job: bool) -> (SimCluster, Shared) {
 }
 
 /// Waits until every node is a voter and every replica has opted in, and returns the leader.
-async fn ready(sim: &Sim, record: &Shared) -> usize {
+pub(super) async fn ready(sim: &Sim, record: &Shared) -> usize {
     sim.until("all permits", || record.lock().stats.iter().all(|one| one.wait.is_some())).await;
     for host in 0..3 {
         let voters = |replica: Replica| async move {
@@ -93,12 +93,12 @@ async fn ready(sim: &Sim, record: &Shared) -> usize {
     sim.led().await
 }
 
-fn taken_over(record: &Shared) -> [u64; 3] {
+pub(super) fn taken_over(record: &Shared) -> [u64; 3] {
     record.lock().stats.map(|one| one.taken_over)
 }
 
 /// Returns the hosts in the order in which they were active.
-fn hosts(polls: &[usize]) -> Vec<usize> {
+pub(super) fn hosts(polls: &[usize]) -> Vec<usize> {
     let mut hosts = polls.to_vec();
     hosts.dedup();
     hosts
