@@ -11,7 +11,7 @@ use crate::bot::{
     Bot, BotBuilder, BuildError, Convo, Coordination, Ctx, Flow, FlowId, Next, Result, Route,
 };
 use crate::content::{Content, File, Received};
-use crate::provider::webchat::{ChatPage, Webchat};
+use crate::provider::webchat::Webchat;
 use crate::provider::webhook::{ReplyUrlError, WebhookProvider};
 use crate::steps;
 use crate::store::Store;
@@ -127,7 +127,6 @@ async fn stream_answer(ctx: &mut Ctx) -> Result {
 /// Adds the demo's flow and handlers to a bot. They work with any provider.
 pub fn flows(bot: BotBuilder) -> BotBuilder {
     bot.flow(Flow::new(ORDER, order).persistent().cancel_on("cancel", "Cancelled."))
-        .chat_page(ChatPage::new().uploads(1 << 20))
         .on("order", begin)
         .command("menu", menu)
         .on(Route::Command("stream".into()).stop_on("stop"), stream_answer)

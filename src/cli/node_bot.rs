@@ -77,6 +77,9 @@ fn takeover(
     Ok(wait)
 }
 
+/// The largest file that the demo's chat page accepts by default.
+const DEMO_UPLOAD_BYTES: u64 = 1 << 20;
+
 /// The author's bot, checked for options that a node cannot use.
 pub(crate) struct Draft {
     builder: BotBuilder,
@@ -132,8 +135,13 @@ impl Draft {
         if let Some(token) = layers.read("signal_token", |token| Ok(token.to_owned()))? {
             builder = builder.signal_token(token);
         }
+        let frame = program.frame(settings.demo_webhook);
+        // Deployments turn the demo webhook off, and must not accept files unless they opt in.
+        if program.entry == Entry::Binary && frame == Frame::Demo {
+            builder.page_mut().upload_bytes = DEMO_UPLOAD_BYTES;
+        }
         apply_page_settings(builder.page_mut(), layers)?;
-        Ok(Self { builder, options, frame: program.frame(settings.demo_webhook) })
+        Ok(Self { builder, options, frame })
     }
 
     /// Builds the bot on this node.

@@ -367,3 +367,13 @@ async fn ae6_the_benchmark_reports_every_metric() {
     }
     assert_eq!([&report["lost"], &report["doubled"]], [0, 0], "{table}");
 }
+
+#[tokio::test]
+async fn ap6_the_binary_accepts_uploads_by_default_only_as_a_demo() {
+    for (config, limit) in [("", 1 << 20), ("demo_webhook = false", 0)] {
+        let cluster = start(Options::nodes(1), "", config).await;
+        let url = format!("{}/webchat/nodes", cluster.nodes[0].public_base());
+        let nodes: Value = reqwest::get(url).await.unwrap().json().await.unwrap();
+        assert_eq!(nodes["upload_bytes"], limit, "{config:?}");
+    }
+}
