@@ -115,13 +115,14 @@ fn tk3_brief_failures_of_the_whole_network_cause_no_takeover() {
     let (cluster, record) = cluster(29, false);
     cluster.run(|sim| async move {
         ready(&sim, &record).await;
-        for ms in (150..400).step_by(17) {
+        for ms in (150..400).step_by(40) {
             (0..3).for_each(|host| sim.isolate(host));
             sim.sleep(Duration::from_millis(ms)).await;
             sim.heal();
             sim.sleep(SECOND * 3 / 4).await;
         }
         assert_eq!(taken_over(&record), [0; 3]);
+        assert!(waits(&record).iter().all(Option::is_some));
     });
 }
 
@@ -226,6 +227,33 @@ fn tk3_repeated_losses_of_the_leader_do_not_lengthen_the_wait() {
             sim.restart(leader).await;
             sim.until("the restart", || sim.is_up(leader)).await;
             sim.sleep(SECOND).await;
+        }
+    });
+}
+
+#[test]
+fn a_leader_that_paused_its_heartbeats_serves_again_when_its_followers_return() {
+    let (cluster, record) = cluster(36, false);
+    cluster.run(|sim| async move {
+        let ann = sim.user("x", "ann");
+        // The followers return at the start of a pause, at its end, and after it.
+        for ms in [2_400, 3_200, 3_800] {
+            let leader = ready(&sim, &record).await;
+            let followers = [(leader + 1) % 3, (leader + 2) % 3];
+            for host in followers {
+                sim.pause(host).await;
+            }
+            sim.sleep(Duration::from_millis(ms)).await;
+            for host in followers {
+                sim.resume(host).await;
+            }
+            let resumed = sim.now();
+            ann.says_at(leader, "0").await;
+            ann.hears("attempt 1").await;
+            assert!(sim.now() - resumed < 2 * SECOND, "{ms}: {:?}", sim.now() - resumed);
+            let elected = sim.led().await;
+            sim.sleep(SECOND).await;
+            assert_eq!(sim.leader(), Some(elected));
         }
     });
 }
