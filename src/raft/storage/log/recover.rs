@@ -110,6 +110,18 @@ macro_rules! found {
     };
 }
 
+/// Returns the records of a range, and looks up each of their keys. A scan follows the links between leaves, so it would
+/// miss damage in the index, which a later write or removal has to use.
+fn reachable(
+    db: &sled::Db,
+    range: std::ops::Range<Vec<u8>>,
+) -> impl Iterator<Item = sled::Result<(sled::IVec, sled::IVec)>> {
+    Evictor::range(db, range).map(|record| {
+        let (key, value) = record?;
+        db.contains_key(&key).map(|_| (key, value))
+    })
+}
+
 fn read(db: &sled::Db, sync: &File, durable: &Durable) -> sled::Result<Result<Read, String>> {
     let vote: Option<Vote> = found!(meta(db, key::VOTE, Kind::Vote)?);
     let committed = found!(meta(db, key::COMMITTED, Kind::Committed)?);
@@ -133,10 +145,10 @@ fn read(db: &sled::Db, sync: &File, durable: &Durable) -> sled::Result<Result<Re
         None => 0,
     };
     // It is not believed, but it will be removed, and must not turn out damaged then.
-    for left in Evictor::range(db, key::chunk(0, 0).to_vec()..key::chunk(from, 0).to_vec()) {
+    for left in reachable(db, key::chunk(0, 0).to_vec()..key::chunk(from, 0).to_vec()) {
         left?;
     }
-    let mut records = Evictor::range(db, key::chunk(from, 0).to_vec()..key::CHUNKS_END.to_vec());
+    let mut records = reachable(db, key::chunk(from, 0).to_vec()..key::CHUNKS_END.to_vec());
     while let Some((stored_key, value)) = records.next().transpose()? {
         let Some(first) = first_of(&stored_key) else {
             return Ok(Err(format!("unexpected record with key {stored_key:02x?}")));
