@@ -246,8 +246,7 @@ pub const KEYS: &[Key] = &[
         "webchat_uploads",
         "off",
         "Largest file that a visitor can send on the chat page. The maximum is 20MiB. With `off`, \
-         the page accepts no files. While `demo_webhook` is on, the `botmesh` binary \
-         accepts 1MiB by default.",
+         the page accepts no files.",
     ),
     key(
         "webchat_embed",
