@@ -169,7 +169,11 @@ async fn connected(page: &Client) -> String {
 
 /// Three nodes that know each other's public addresses.
 async fn group() -> Cluster {
-    let options = Options::nodes(3).lease("2s");
+    group_with_lease("2s").await
+}
+
+async fn group_with_lease(lease: &str) -> Cluster {
+    let options = Options::nodes(3).lease(lease);
     Cluster::start_prepared(&options, Arena::enter().await, |cluster| {
         let all: Vec<String> = cluster.nodes.iter().map(|node| node.public.to_string()).collect();
         for node in &mut cluster.nodes {

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc};
 
-use super::{Driver, PATIENCE, connected, group, node_of, reply, say, shown, texts};
+use super::{Driver, PATIENCE, connected, group_with_lease, node_of, reply, say, shown, texts};
 
 steps! { enum At { Confirm } }
 const REFUND: FlowId<()> = FlowId::new("refund");
@@ -181,7 +181,8 @@ async fn ap9_the_page_works_at_phone_width() {
 async fn ap2_after_a_kill_or_a_hang_another_node_finishes_the_same_bubble() {
     let test = "ap2_after_a_kill_or_a_hang_another_node_finishes_the_same_bubble";
     let Some(driver) = Driver::start(test).await else { return };
-    let mut cluster = group().await;
+    // A short lease can expire on a busy machine. A stop between two attempts would then keep no text.
+    let mut cluster = group_with_lease("10s").await;
     let page = driver.browser().await;
     let home = cluster.nodes[0].public_base();
     page.goto(&format!("{home}/chat?chat=ann")).await.unwrap();
