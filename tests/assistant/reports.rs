@@ -271,7 +271,8 @@ async fn prompt_after(keep: usize, turns: &[&str]) -> String {
     let world = World::scripted();
     let handler = |bot: BotBuilder, _| {
         bot.keep_history(keep).on(Route::Any, async |ctx| {
-            for word in ctx.text().to_owned().split(' ') {
+            let text = ctx.text().to_owned();
+            for word in text.split(' ') {
                 match word.split_at(1) {
                     ("?", id) => ctx.add_to_history(HistoryEntry::tool_call(id, word))?,
                     ("!", id) => ctx.add_to_history(HistoryEntry::tool_result(id, word))?,

@@ -407,26 +407,37 @@ impl Nemesis {
     async fn poison(&mut self, node: usize) {
         self.poisoned += 1;
         let name = format!("poisoned-{}", self.poisoned);
-        self.demo.post(node, &format!("{name}-0"), &name, "poison").await;
-        let next = format!("{name}-1");
-        self.demo.post(node, &next, &name, "still there?").await;
-        let (began, mut deaths) = (Instant::now(), 0);
-        loop {
-            for node in &mut self.cluster.nodes {
-                let Some(ended) = node.ended() else { continue };
-                assert_eq!(ended.signal(), Some(6), "{} ended otherwise: {ended}", node.name);
-                deaths += 1;
-                node.start(&[]);
+        let (demo, next, mut deaths) = (&self.demo, format!("{name}-1"), 0);
+        // The message can end a second process while a request is waiting, so restarts must not wait for requests.
+        let restart = async {
+            loop {
+                for node in &mut self.cluster.nodes {
+                    let Some(ended) = node.ended() else { continue };
+                    assert_eq!(ended.signal(), Some(6), "{} ended otherwise: {ended}", node.name);
+                    deaths += 1;
+                    node.start(&[]);
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
             }
-            let replies = self.demo.replies(node, &name).await;
-            if let [reply] = &replies[..] {
-                assert_eq!((&reply.in_reply_to, &*reply.text), (&next, "echo: still there?"));
-                break;
+        };
+        let talk = async {
+            demo.post(node, &format!("{name}-0"), &name, "poison").await;
+            demo.post(node, &next, &name, "still there?").await;
+            let began = Instant::now();
+            loop {
+                let replies = demo.replies(node, &name).await;
+                if !replies.is_empty() || began.elapsed() > POISONED_MAX {
+                    return replies;
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
             }
-            let late = began.elapsed() > POISONED_MAX;
-            assert!(!late && replies.is_empty(), "after {deaths} deaths: {replies:?}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        };
+        let replies = tokio::select! {
+            () = restart => unreachable!("the restarts never end"),
+            replies = talk => replies,
+        };
+        let [reply] = &replies[..] else { panic!("after {deaths} deaths: {replies:?}") };
+        assert_eq!((&reply.in_reply_to, &*reply.text), (&next, "echo: still there?"));
         assert!((1..=5).contains(&deaths), "{deaths} processes ended over one message");
     }
 
