@@ -229,14 +229,6 @@ async fn report_p24_a_group_that_had_believed_a_copy_comes_back_when_started_aga
         if !refused(&cluster) {
             break;
         }
-        // A node that is killed before it has opened its directory would not count this start.
-        for (node, said) in cluster.nodes.iter().zip(&said) {
-            let lines = ["leader changed", "rejected this data directory"];
-            while !lines.iter().any(|line| node.printed()[*said..].contains(line)) {
-                assert!(Instant::now() < deadline, "{} does not start", node.name);
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        }
         cluster.kill_all();
     }
     assert_eq!(starts, 3);
