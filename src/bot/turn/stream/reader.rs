@@ -31,7 +31,7 @@ pub(super) struct Limits {
 
 /// The text so far.
 ///
-/// A new item wakes nobody. Whoever waits for the text must be polled in the same task as [`Text::read`], after it.
+/// A new item wakes no task. A future that waits for the text must be polled after [`Text::read`], in the same task.
 #[derive(Default)]
 pub(super) struct Text {
     text: Mutex<String>,
