@@ -1,32 +1,62 @@
-"""An asyncio client for a Botmesh cluster: per-chat turns, leader election, locks and checkpoints.
+"""Botmesh for Python: write a bot with `Bot`, or coordinate your own processes with `Mesh`.
 
-async with Mesh("http://10.0.0.1:9101,http://10.0.0.2:9101", secret=secret, prefix="shop") as mesh:
-    async with mesh.turn("telegram:42") as turn:
-        count = (await turn.checkpoint.load() or 0) + 1
-        await turn.checkpoint.save(count)
+bot = Bot()
+
+@bot.on_message()
+async def echo(ctx: Context) -> None:
+    await ctx.say(f"You said: {ctx.text}")
+
+bot.run()  # start it with `botmesh up -- python bot.py`
 """
 
+from ._bot import Bot
+from ._content import Content, Sendable
+from ._context import Context, Shared
+from ._conversation import Conversation
 from ._held import Acquiring, Checkpoint, Held
 from ._keys import chat_key
 from ._mesh import Mesh, Turn
+from ._message import Choice, Contact, File, Location, Message, PastMessage
+from ._recorded import Streamed
 from .errors import (
     BotmeshError,
     CoordinationUnavailableError,
     LeaseLostError,
+    NoAnswerError,
+    NoRetry,
+    OperationError,
     RefusedError,
+    RetryAfter,
     RevisionMismatchError,
 )
 
 __all__ = [
     "Acquiring",
+    "Bot",
     "BotmeshError",
     "Checkpoint",
+    "Choice",
+    "Contact",
+    "Content",
+    "Context",
+    "Conversation",
     "CoordinationUnavailableError",
+    "File",
     "Held",
     "LeaseLostError",
+    "Location",
     "Mesh",
+    "Message",
+    "NoAnswerError",
+    "NoRetry",
+    "OperationError",
+    "PastMessage",
     "RefusedError",
+    "RetryAfter",
     "RevisionMismatchError",
+    "Sendable",
+    "Shared",
+    "Streamed",
     "Turn",
     "chat_key",
 ]

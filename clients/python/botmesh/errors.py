@@ -44,3 +44,43 @@ class RefusedError(BotmeshError):
 
 class RevisionMismatchError(RefusedError):
     """Another writer changed the checkpoint after it was loaded. Reload it and retry."""
+
+
+class OperationError(BotmeshError):
+    """The node rejected an operation of a handler, or the operation failed.
+
+    `code` is the handler protocol's error code, such as `invalid` or `failed`. `field` names the
+    invalid field, if there is one. `retry` is false if another attempt would fail in the same way.
+    """
+
+    def __init__(
+        self, operation: str, code: str, message: str, field: str | None = None, retry: bool = True
+    ) -> None:
+        self.operation, self.code, self.field, self.retry = operation, code, field, retry
+        super().__init__(f"{operation} failed ({code}): {message}")
+
+
+class NoAnswerError(BotmeshError):
+    """A question or a wait for a signal ended without a result.
+
+    `reason` is `timed_out` or `exhausted` (the user gave too many invalid answers). If a
+    conversation does not catch this error, the conversation ends.
+    """
+
+    def __init__(self, reason: str) -> None:
+        self.reason = reason
+        super().__init__(f"the conversation received no answer ({reason})")
+
+
+class NoRetry(BotmeshError):
+    """Raise this from a handler to dead-letter the message without further attempts."""
+
+
+class RetryAfter(BotmeshError):
+    """Raise this from a handler to delay the next attempt by at least `seconds`."""
+
+    def __init__(self, seconds: float, message: str = "the handler asked for a delay") -> None:
+        if not 0 <= seconds < float("inf"):
+            raise ValueError(f"invalid retry delay {seconds!r}: use a number of seconds, 0 or more")
+        self.seconds = seconds
+        super().__init__(message)

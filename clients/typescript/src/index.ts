@@ -1,5 +1,39 @@
-/** A client for a Botmesh cluster: per-chat turns, leader election, locks and checkpoints. */
+/** Chat bots on a Botmesh cluster, and a client for its turns, leader election, locks and checkpoints. */
 
+export {
+  Bot,
+  type BotOptions,
+  type ConversationOptions,
+  type Handled,
+  type Handler,
+  type ListenOptions,
+} from './bot/bot.js'
+export type {
+  Button,
+  Contact,
+  Content,
+  HistoryEntry,
+  Location,
+  Media,
+  MediaKind,
+  Message,
+  ReceivedFile,
+  RichContent,
+  Row,
+} from './bot/content.js'
+export type { Context, ConversationRef, OnceOptions, Shared } from './bot/context.js'
+export type { AskOptions, Choice, Conversation, FileMessage } from './bot/conversation.js'
+export {
+  NoAnswerError,
+  NoRetryError,
+  OperationError,
+  RetryAfterError,
+  TurnEndedError,
+} from './bot/errors.js'
+export type { AsJson } from './bot/json.js'
+export type { MessageKind } from './bot/routes.js'
+export type { NodeRequest, NodeResponse, Server } from './bot/server.js'
+export type { CallInfo, Source, Streamed, StreamOptions } from './bot/stream.js'
 export * from './errors.js'
 export { Checkpoint, Held, Lead } from './held.js'
 export { chatKey } from './keys.js'
