@@ -4,7 +4,8 @@
 #   docker build --file cluster/Dockerfile --tag botmesh .
 #
 # To package your own bot, pass its binary: --build-arg BOT=target/dist/my-bot
-FROM debian:bookworm-slim
+ARG BASE=debian:bookworm-slim
+FROM ${BASE}
 ARG BOT=target/dist/botmesh
 RUN useradd --system --uid 10001 --home-dir /data --create-home bot
 COPY ${BOT} /usr/local/bin/bot

@@ -1,21 +1,45 @@
 #!/usr/bin/env bash
 # Checks that need extra builds, and are therefore not part of .ci/run. Run them before a release.
 #
-#   cluster/release-check.sh [fresh] [package] [rustdoc] [upgrade]     # default: all
+#   cluster/release-check.sh [CHECK...]     # default: all
 #
-# fresh    A new crate without our lock file resolves the tested openraft and builds the README's bot.
-#          The examples of the last release still compile against today's library.
-# package  The crate can be packaged.
-# rustdoc  The API documentation builds without warnings, such as broken links.
+# package  `cargo package` builds and verifies the crate, which contains no tests. The project that
+#          `botmesh new --lang rust` writes depends on that package, passes its test, and runs `up`.
+# fresh    A new crate without our lock file depends on the last commit through a git URL. It resolves
+#          the tested openraft, and runs the README's bot with `up`. The examples of the last release
+#          still compile.
+# rustdoc  The package's API documentation builds as on docs.rs, without warnings such as broken links.
+# python   `pip install clients/python` installs the SDK without a binary.
+# macos    The library and the binary type-check for Apple silicon. Needs micromamba, which installs the
+#          toolchain.
 # upgrade  A cluster of each released binary is upgraded node by node under load.
 #
-# Needs the git history, and writes only to the target directory.
+# Needs the git history, and writes only to the target directory. `up` listens on three consecutive
+# ports from each of PUBLIC_PORT and CLUSTER_PORT (default: 18101 and 19101).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+CHECKS=(package fresh rustdoc python macos upgrade)
 RELEASES=(d375bf3 bd37f2d)
 repo=$PWD
 work=$(realpath -m "${CARGO_TARGET_DIR:-target}/release-check")
+shared="$work/target"
+version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+# The features for docs.rs. All builds in $shared use them, so that they need the same dependencies.
+features=$(sed -n 's/^features = \[\(.*\)\]/\1/p' Cargo.toml | tr -d '" ')
+
+# Runs cargo in the shared target directory, without optimization or debug information. The overrides
+# also apply to our own manifest, which would otherwise compile the dependencies with other settings.
+shared_cargo() {
+  CARGO_TARGET_DIR="$shared" CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CFLAGS="" cargo --quiet \
+    --config 'profile.dev.package."*".opt-level=0' \
+    --config 'profile.dev.package.validit.debug-assertions=false' "$@"
+}
+
+fail() {
+  echo "FAILED: $*" >&2
+  exit 1
+}
 
 # Unpacks a release, once.
 unpack() {
@@ -25,9 +49,57 @@ unpack() {
   mv "$work/$1.partial" "$work/$1"
 }
 
+# Packages the crate with these options, and unpacks it into $work/crate. If the package is unchanged, the
+# files there stay as they are, so that cargo does not compile them again.
+unpack_crate() {
+  local file="$shared/package/botmesh-$version.crate"
+  shared_cargo package --locked --allow-dirty --package botmesh --features "$features" "$@"
+  cmp -s "$file" "$work/unpacked.crate" && return
+  rm -rf "$work/crate"
+  mkdir "$work/crate"
+  tar -x -z -m -f "$file" -C "$work/crate" --strip-components 1
+  cp "$file" "$work/unpacked.crate"
+}
+
 # Prints the openraft crates of a lock file with their versions.
 openraft_versions() {
   grep -A1 '^name = "openraft' "$1" | grep -v '^--' | paste - -
+}
+
+# Runs a bot's `up` in the current directory, and checks that the cluster echoes a message.
+answers_under_up() (
+  local public="127.0.0.1:${PUBLIC_PORT:-18101}" deadline=$((SECONDS + 180))
+  : >up.log
+  "$@" up --public "$public" --cluster "127.0.0.1:${CLUSTER_PORT:-19101}" >up.log 2>&1 &
+  pid=$!
+  trap 'kill "$pid" 2>/dev/null; wait' EXIT
+  until grep -qx ready up.log; do
+    kill -0 "$pid" && ((SECONDS < deadline)) || fail "up did not get ready: $(cat up.log)"
+    sleep 0.2
+  done
+  curl -fsS -o /dev/null -H 'content-type: application/json' \
+    -d '{"id": "m1", "chat": "ann", "text": "hello"}' "http://$public/webhooks/webchat"
+  # The event stream does not end by itself.
+  until grep -q 'You said: hello' <<<"$(curl -s --max-time 1 "http://$public/webchat/events?chat=ann")"; do
+    ((SECONDS < deadline)) || fail "the bot did not answer: $(cat up.log)"
+    sleep 0.2
+  done
+)
+
+package() {
+  unpack_crate
+  local extra
+  extra=$(find "$work/crate" -name tests -o -name tests.rs -o -name '*_tests.rs' -o -name benches)
+  [[ -z "$extra" ]] || fail "the package contains tests or benchmarks: $extra"
+  rm -rf "$work/my-bot"
+  # The verification has built this binary from the package.
+  "$shared/debug/botmesh" new "$work/my-bot" --lang rust --sdk "$work/crate" >/dev/null
+  (
+    cd "$work/my-bot"
+    shared_cargo test --features "botmesh/${features//,/,botmesh/}"
+    shared_cargo build --features "botmesh/${features//,/,botmesh/}"
+    answers_under_up "$shared/debug/my-bot" --config botmesh.toml
+  )
 }
 
 fresh() {
@@ -35,6 +107,7 @@ fresh() {
   rm -rf "$crate"
   mkdir -p "$crate/src" "$crate/examples"
   awk '/^```rust/ { inside = 1; next } /^```/ && inside { exit } inside' README.md >"$crate/src/main.rs"
+  # The examples' dependencies enable no features beyond those of botmesh, or they would be compiled again.
   cat >"$crate/Cargo.toml" <<TOML
 [workspace]
 
@@ -44,18 +117,15 @@ version = "0.0.0"
 edition = "2024"
 
 [dependencies]
-axum = { version = "0.8", default-features = false, features = ["http1", "json", "tokio"] }
-botmesh = { path = "$repo", features = ["discord", "email", "meta", "telegram", "test-util"] }
+axum = { version = "0.8", default-features = false }
+botmesh = { git = "file://$repo", rev = "$(git rev-parse HEAD)", features = ["${features//,/\", \"}"] }
 bytes = "1"
-futures-util = "0.3"
-jiff = { version = "0.2", features = ["serde"] }
-reqwest = { version = "0.13", default-features = false, features = ["json", "stream"] }
-serde = { version = "1", features = ["derive"] }
+futures-util = { version = "0.3", default-features = false }
+jiff = { version = "0.2", default-features = false }
+reqwest = { version = "0.13", default-features = false }
+serde = "1"
 serde_json = "1"
-tokio = { version = "1", features = ["full"] }
-
-[profile.dev]
-debug = false
+tokio = "1"
 TOML
   # tests/released covers the API of older releases, and that of the slow-building WhatsApp Web client.
   unpack "$release"
@@ -63,20 +133,46 @@ TOML
   rm "$crate/examples/whatsapp_web.rs"
   (
     cd "$crate"
-    export CARGO_TARGET_DIR="$work/target-fresh"
-    cargo build --quiet --bins --examples
+    shared_cargo build --bins --examples
     diff <(openraft_versions "$repo/Cargo.lock") <(openraft_versions Cargo.lock)
-    grep -q 'You said: hello' <<<"$(echo hello | "$CARGO_TARGET_DIR/debug/fresh" chat)"
+    grep -q 'You said: hello' <<<"$(echo hello | "$shared/debug/fresh" chat)"
+    answers_under_up "$shared/debug/fresh"
   )
 }
 
-package() {
-  cargo package --quiet --locked --no-verify --allow-dirty --package botmesh
+rustdoc() {
+  unpack_crate --no-verify
+  (cd "$work/crate" && RUSTDOCFLAGS="-D warnings" shared_cargo doc --locked --no-deps --lib --features "$features")
 }
 
-rustdoc() {
-  RUSTDOCFLAGS="-D warnings" cargo doc --quiet --locked --no-deps --lib --package botmesh \
-    --features discord,email,meta,telegram,test-util
+python() {
+  rm -rf "$work/python"
+  python3 -m venv "$work/python"
+  # pip builds in the source directory.
+  cp -r clients/python "$work/python/source"
+  "$work/python/bin/pip" install --quiet --disable-pip-version-check "$work/python/source"
+  "$work/python/bin/python" -I -c 'from botmesh import Bot, Mesh, testing'
+}
+
+macos() {
+  local target=aarch64-apple-darwin rust=1.90 tools="$work/macos"
+  if [[ ! -d "$tools/rust/lib/rustlib/$target" ]]; then
+    command -v micromamba >/dev/null || fail "the macos check needs micromamba: see https://mamba.readthedocs.io"
+    micromamba create --quiet --yes --prefix "$tools/rust" --channel conda-forge "rust=$rust" "rust-std-$target=$rust"
+  fi
+  # Zig compiles the C parts of ring and mimalloc, because it includes most macOS headers. It lacks
+  # CommonCrypto, which mimalloc does not use for an old minimum version.
+  python3 -m venv "$tools/zig"
+  "$tools/zig/bin/pip" install --quiet --disable-pip-version-check ziglang==0.15.2
+  cat >"$tools/cc" <<SCRIPT
+#!/usr/bin/env bash
+exec "$tools/zig/bin/python" -m ziglang cc -target aarch64-macos -DMAC_OS_X_VERSION_MIN_REQUIRED=1070 "\$@"
+SCRIPT
+  chmod +x "$tools/cc"
+  # The default C flags name the target in a form that Zig rejects.
+  PATH="$tools/rust/bin:$PATH" CRATE_CC_NO_DEFAULTS=1 CC_aarch64_apple_darwin="$tools/cc" \
+    ZIG_GLOBAL_CACHE_DIR="$tools/cache" CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER=cc shared="$tools/target" \
+    shared_cargo check --locked --package botmesh --target "$target" --features "$features"
 }
 
 upgrade() {
@@ -95,17 +191,16 @@ upgrade() {
   done
 }
 
-(($#)) || set -- fresh package rustdoc upgrade
+(($#)) || set -- "${CHECKS[@]}"
 for check in "$@"; do
-  case "$check" in
-    fresh | package | rustdoc | upgrade)
-      printf '\n== %s\n' "$check"
-      "$check"
-      ;;
-    *)
-      echo "unknown check \"$check\": use fresh, package, rustdoc or upgrade" >&2
-      exit 2
-      ;;
-  esac
+  if [[ " ${CHECKS[*]} " != *" $check "* ]]; then
+    echo "unknown check \"$check\": use ${CHECKS[*]}" >&2
+    exit 2
+  fi
+done
+mkdir -p "$work"
+for check in "$@"; do
+  printf '\n== [%dm%02ds] %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$check"
+  "$check"
 done
 printf '\nall passed\n'

@@ -9,11 +9,21 @@
 
 use std::process::ExitCode;
 
+use botmesh::Content;
 use botmesh::bot::{BotBuilder, Route};
 use botmesh::provider::whatsapp_web::WhatsAppWeb;
 
 pub(crate) fn handlers(builder: BotBuilder) -> BotBuilder {
-    builder.on(Route::Any, async |ctx| Ok(ctx.reply(format!("You said: {}", ctx.text())).await?))
+    builder
+        .on("menu", async |ctx| {
+            ctx.typing().await?;
+            let menu = Content::document(b"Tea: 3\nCoffee: 4\n".to_vec()).file_name("menu.txt");
+            Ok(ctx.reply(menu.caption("Here is today's menu.")).await?)
+        })
+        .on(Route::Any, async |ctx| {
+            ctx.mark_read().await?;
+            Ok(ctx.reply(format!("You said: {}", ctx.text())).await?)
+        })
 }
 
 fn bot(builder: BotBuilder) -> BotBuilder {

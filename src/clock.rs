@@ -2,7 +2,7 @@
 //!
 //! Problem: a lease is a promise about elapsed time, and `std::time::Instant` stops while a machine
 //! is suspended: a replica that slept for an hour would believe its lease alive. Wall clocks jump.
-//! So whoever judges a lease reads [`BootInstant`]s (`CLOCK_BOOTTIME`, lease rule 4) from a
+//! So whoever judges a lease reads [`BootInstant`]s (`CLOCK_BOOTTIME` on Linux, lease rule 4) from a
 //! [`Clock`] it was given; tests give a [`ManualClock`].
 
 use std::future::Future;
@@ -97,9 +97,7 @@ impl SystemClock {
 
 impl Clock for SystemClock {
     fn now(&self) -> BootInstant {
-        let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-        // CLOCK_BOOTTIME is never negative: it starts at zero when the machine boots.
-        BootInstant(Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec.unsigned_abs() as u32))
+        BootInstant(crate::platform::current().since_boot())
     }
 
     fn wall_ms(&self) -> u64 {

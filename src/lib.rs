@@ -139,6 +139,8 @@
 //! |---|---|---|
 //! | `telegram` | The Telegram provider | no |
 //! | `discord` | The Discord provider | no |
+//! | `slack` | The Slack provider | no |
+//! | `matrix` | The Matrix provider | no |
 //! | `email` | The email provider (IMAP and SMTP) | no |
 //! | `meta` | Providers for the WhatsApp Cloud API, Messenger and Instagram | no |
 //! | `whatsapp-web` | The WhatsApp Web provider; requires Rust 1.94 | no |
@@ -162,10 +164,17 @@
 //! - [`raft`]: the cluster, with its log, snapshots, transport and membership.
 //! - [`store`]: the storage trait and its backends.
 //! - [`coordinator`]: sessions, turns and leader election.
+//! - [`handler`]: handlers that run in another program, over HTTP.
 //! - [`http`]: the public and cluster listeners.
 //! - [`remote`]: the client for a bot that does not embed a node.
 //! - [`tls`]: encryption between nodes.
 //! - [`supervise`]: the parent process that reports crashes for fast failover.
+
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
+compile_error!(
+    "Botmesh supports only Linux and macOS. On Windows, build and run it in WSL 2: \
+     https://learn.microsoft.com/windows/wsl/install"
+);
 
 pub mod bot;
 pub mod cli;
@@ -180,11 +189,13 @@ pub mod coordinator;
 mod env;
 #[doc(hidden)]
 pub mod group;
+pub mod handler;
 pub mod http;
 #[doc(hidden)]
 pub mod machine;
 mod memory;
 mod permissions;
+mod platform;
 pub mod provider;
 pub mod raft;
 mod redact;
@@ -225,10 +236,14 @@ mod manual {
     mod embedding {}
     #[doc = include_str!("../docs/guide/errors.md")]
     mod errors {}
+    #[doc = include_str!("../docs/guide/groups.md")]
+    mod groups {}
     #[doc = include_str!("../docs/guide/handlers.md")]
     mod handlers {}
     #[doc = include_str!("../docs/guide/handoff.md")]
     mod handoff {}
+    #[doc = include_str!("../docs/guide/matrix.md")]
+    mod matrix {}
     #[doc = include_str!("../docs/guide/messages.md")]
     mod messages {}
     #[doc = include_str!("../docs/guide/platforms.md")]
@@ -239,6 +254,8 @@ mod manual {
     mod remote {}
     #[doc = include_str!("../docs/guide/scheduling.md")]
     mod scheduling {}
+    #[doc = include_str!("../docs/guide/slack.md")]
+    mod slack {}
     #[doc = include_str!("../docs/guide/state.md")]
     mod state {}
     #[doc = include_str!("../docs/guide/streaming.md")]

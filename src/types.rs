@@ -499,3 +499,16 @@ pub(crate) fn excerpt(text: String) -> String {
         None => text,
     }
 }
+
+/// Appends `more` to the text of a stream, and leaves at most 512 bytes or a quarter of its length unused.
+///
+/// Thousands of these texts grow at once, each in several copies. `String` would double them from arbitrary sizes,
+/// which also spreads them over all of the allocator's size classes.
+pub(crate) fn append_text(text: &mut String, more: &str) {
+    let needed = text.len() + more.len();
+    if needed > text.capacity() {
+        let step = (needed.next_power_of_two() / 8).max(512);
+        text.reserve_exact(needed.next_multiple_of(step) - text.len());
+    }
+    text.push_str(more);
+}

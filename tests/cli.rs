@@ -11,6 +11,7 @@ mod cli {
     mod deploy;
     mod hosts;
     mod inbox;
+    mod portable;
     mod reference;
     mod settings;
     mod supervise;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use botmesh::provider::Secret;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use support::{bot_api, discord_api, graph_api, mail, smtp};
+use support::{bot_api, discord_api, graph_api, mail, matrix_api, slack_api, smtp};
 
 #[path = "examples/crashes.rs"]
 mod crashes;
@@ -201,6 +201,39 @@ fn discord_answers() {
     let asked = api.asks(7, 2, &json!({ "id": "5", "name": "order" }));
     until("the command is answered", || !api.interaction(&asked).answers.is_empty());
     assert_eq!(api.interaction(&asked).answers, ["Ordered."]);
+    node.stop();
+}
+
+#[test]
+fn slack_answers() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let api = runtime.block_on(slack_api::SlackApi::start());
+    let variables = [
+        ("SLACK_API", &*api.url),
+        ("SLACK_BOT_TOKEN", slack_api::TOKEN),
+        ("SLACK_APP_TOKEN", slack_api::APP_TOKEN),
+    ];
+    let node = Node::start("slack", &variables);
+    until("it listens", || api.connections() == 1);
+    api.says("C1", "U1", "lunch, anyone?");
+    api.says("C1", "U1", &format!("<@{}> hello", slack_api::BOT));
+    until("the mention is answered", || !api.sent_to("C1").is_empty());
+    assert_eq!(api.sent_to("C1"), ["You said: hello"]);
+    node.stop();
+}
+
+#[test]
+fn matrix_answers() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let api = runtime.block_on(matrix_api::MatrixApi::start());
+    let room = api.room("a");
+    let variables = [("MATRIX_HOMESERVER", &*api.url), ("MATRIX_TOKEN", matrix_api::TOKEN)];
+    let node = Node::start("matrix", &variables);
+    until("it has skipped the history", || !api.requests("since=").is_empty());
+    api.says(&room, "!help");
+    api.says(&room, "hello");
+    until("both are answered", || api.shown(&room).len() == 2);
+    assert_eq!(api.shown(&room), ["Say something.", "You said: hello"]);
     node.stop();
 }
 

@@ -1,4 +1,4 @@
-//! Options for input that is not a new answer: taps on inactive buttons, and the later items of an album.
+//! Options for input that is not a new answer: taps on inactive buttons, the later items of an album, and group chatter.
 
 /// The options as set on the builder.
 #[derive(Debug, Default)]
@@ -7,6 +7,8 @@ pub(crate) struct AnswerOptions {
     pub(crate) inactive_button_message: Option<String>,
     /// Whether routes receive every item of an album.
     pub(crate) routes_album_items: bool,
+    /// Whether group messages that do not address the bot are ignored.
+    pub(crate) requires_mention: bool,
 }
 
 /// The language, the notice in a private chat, and the notice in a group chat. English comes first.

@@ -2,6 +2,8 @@
 
 mod answers;
 mod checks;
+mod outgoing;
+mod overrides;
 mod page;
 mod signals;
 
@@ -28,6 +30,7 @@ use super::handler::{AnyHandler, Cloned, Handler};
 use super::handover::Handover;
 use super::hooks::{AnyHook, ClonedHook, Hook, Pass};
 use super::options::{Durability, OnUnknown, ProviderSession};
+use super::overrides::BotOverridesFn;
 use super::people::access::{Access, Gate};
 use super::people::{Switches, history};
 use super::route::{Route, Routes};
@@ -36,9 +39,14 @@ use super::schedule::tick::{AnyJobHandler, JobHandler, Tick};
 use super::services::drain::Drain;
 use super::services::intake::Intake;
 use super::services::live_chats::LiveChats;
+use super::services::outgoing::SendHooks;
 use super::services::send_state::Sender;
-use super::services::{PAUSES_AT_ONCE_MAX, Phase, Services, TURNS_AT_ONCE_MAX};
+use super::services::{
+    PAUSES_AT_ONCE_MAX, Phase, STREAM_COMMITS_AT_ONCE_MAX, Services, TURNS_AT_ONCE_MAX,
+};
 use super::turn::interrupted::Apart;
+use super::turn::outages::Outages;
+use super::turn::postpone::Postponed;
 use super::turn::runtime::{RetryIf, Runtime};
 use super::turn::step_timer::StepTimer;
 use crate::content::Content;
@@ -59,6 +67,7 @@ pub struct BotBuilder {
     coordination: Option<Coordination>,
     routes: Vec<(Route, Box<dyn AnyHandler>)>,
     hooks: Vec<Box<dyn AnyHook>>,
+    send_hooks: SendHooks,
     answers: AnswerOptions,
     flows: Vec<AnyFlow>,
     conversation_timeout: Option<Duration>,
@@ -69,6 +78,7 @@ pub struct BotBuilder {
     on_unknown: OnUnknown,
     say_on_failure: Option<Content>,
     retry_if: Option<RetryIf>,
+    overrides: Option<BotOverridesFn>,
     access: Option<Access>,
     remembered: usize,
     signal_token: Option<String>,
@@ -412,6 +422,7 @@ impl BotBuilder {
             flows: flows.iter().map(|(name, flow)| (*name, flow.plan.version)).collect(),
             signals,
             page: self.page,
+            send_hooks: self.send_hooks,
             begin_turn: OnceLock::new(),
             platforms: providers.iter().map(|(id, one)| (id.clone(), one.platform())).collect(),
             providers,
@@ -442,6 +453,7 @@ impl BotBuilder {
             closing: tokio::sync::watch::channel(false).0,
             turns: Arc::new(Semaphore::new(TURNS_AT_ONCE_MAX)),
             pauses: Semaphore::new(PAUSES_AT_ONCE_MAX),
+            stream_commits: Semaphore::new(STREAM_COMMITS_AT_ONCE_MAX),
             tasks: Tasks::default(),
         };
         let runtime = Runtime {
@@ -457,6 +469,9 @@ impl BotBuilder {
             handover: carriers.handover,
             watch: StepTimer::new(carriers.step_timeout),
             apart: Apart::default(),
+            overrides: self.overrides,
+            outages: Outages::default(),
+            postponed: Postponed::default(),
         };
         Ok(Bot::new(runtime, jobs, carriers.provider_session, carriers.provider_down))
     }

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::admin::PeopleError;
 use super::calls::{Call, Once};
+use super::chat_state::ChatState;
 use super::conversation::flow_id::{Entering, FlowId, State};
 use super::error::{BoxError, EnterError, ReplyError};
 use super::handle::{BotHandle, PostError};
@@ -342,6 +343,14 @@ impl Ctx {
     #[doc(alias = "session")]
     pub fn user<T: State + Default>(&mut self) -> UserState<'_, T> {
         UserState::new(self.scope.clone(), self.scope.chat(), self.scope.handler_run())
+    }
+
+    /// Returns the chat's persistent state, which is committed together with the replies.
+    ///
+    /// In a group chat, each participant has their own. Unlike [`user`](Self::user) state, it is not
+    /// shared with the user's other chats. Use the same type `T` throughout the bot.
+    pub fn chat_state<T: State + Default>(&mut self) -> ChatState<'_, T> {
+        ChatState::new(self.scope.clone(), None, false)
     }
 
     /// Returns the state named `name`, which all chats share. Use it for data such as inventory or

@@ -3,6 +3,7 @@
 mod no_retry;
 mod retry_after;
 mod runtime;
+mod service;
 mod signal;
 mod stream;
 
@@ -17,6 +18,8 @@ use crate::store::{CommitError, StoreError};
 pub use no_retry::NoRetry;
 pub use retry_after::RetryAfter;
 pub use runtime::RuntimeError;
+pub(crate) use service::ServiceFailure;
+pub use service::{ServiceCrashed, ServiceDown};
 pub use signal::SignalError;
 pub use stream::StreamError;
 
@@ -68,6 +71,12 @@ pub enum ReplyError {
     /// The reply or its attachment could not be written to the store.
     #[error(transparent)]
     Store(#[from] CommitError),
+    /// A [`before_send`](crate::BotBuilder::before_send) hook failed, so the reply was not sent.
+    #[error("the reply was not sent because a before_send hook failed: {why}")]
+    Hook {
+        /// What the hook did wrong.
+        why: String,
+    },
 }
 
 impl ReplyError {

@@ -99,6 +99,7 @@ pub(crate) mod answers;
 pub(crate) mod builder;
 pub(crate) mod calendar;
 pub(crate) mod calls;
+pub(crate) mod chat_state;
 pub(crate) mod command;
 pub(crate) mod context;
 pub(crate) mod conversation;
@@ -113,6 +114,7 @@ pub(crate) mod hooks;
 pub(crate) mod metrics;
 pub(crate) mod options;
 pub(crate) mod outreach;
+pub(crate) mod overrides;
 pub(crate) mod people;
 pub(crate) mod route;
 pub(crate) mod runtime;
@@ -139,6 +141,7 @@ pub use admin::chat_status::{ChatStatus, ConversationStatus};
 pub use admin::signal::SendSignal;
 pub use builder::BotBuilder;
 pub use calls::{AtMostOnce, Call, CallError, Once};
+pub use chat_state::ChatState;
 pub use context::Ctx;
 pub use conversation::{
     Ask, Convo, Dialogue, Flow, FlowId, Idle, Next, Script, State, Steps, Verify, WaitFor,
@@ -148,7 +151,8 @@ pub use coordination::Coordination;
 pub use delivery::undelivered::Undelivered;
 pub use error::{
     BotError, BoxError, BuildError, ConvoError, EnterError, Fault, NoRetry, ReplyError, Result,
-    RetryAfter, RuntimeError, SharedError, SignalError, StreamError, UserError,
+    RetryAfter, RuntimeError, ServiceCrashed, ServiceDown, SharedError, SignalError, StreamError,
+    UserError,
 };
 pub use events::{Event, Events, FollowReason, HandoverOutcome, Interruption};
 pub use handle::{BotHandle, PostError};
@@ -160,6 +164,7 @@ pub use metrics::Metric;
 pub use metrics::Metric as Figure;
 pub use options::{Durability, OnUnknown, ProviderSession};
 pub use outreach::broadcast::{Broadcast, Progress};
+pub use overrides::{BotOverrides, FlowOverrides, RouteOverrides, RouteOverridesFn};
 pub use people::access::Access;
 pub use people::history::{PastMessage, Speaker};
 pub use people::history_entry::HistoryEntry;
@@ -167,6 +172,7 @@ pub use route::{Predicate, Route};
 pub use schedule::{Job, JobHandler, Missed, Tick};
 pub use services::backlog::ReplyBacklog;
 pub use services::drain::Draining;
+pub use services::outgoing::OutgoingMessage;
 pub use turn::stream::{Streamed, Streaming};
 pub use user_state::{SharedState, UserState};
 

@@ -13,15 +13,17 @@ use regex::Regex;
 use super::command::{is_typed, without_bot_name};
 use super::delivery::record::OWN_KINDS;
 use super::handler::AnyHandler;
+use super::overrides::{self, RouteOverrides, RouteOverridesFn};
 use crate::content::{Kind, Received, Word, word};
 use crate::types::Message;
 
 /// A pattern that selects the messages for a handler.
 ///
 /// Exact matches of text and commands take priority. The remaining routes are tried in the order
-/// they were added, and [`Route::Any`] is tried last. During a conversation, messages go to the
-/// conversation unless they match a route marked [`anywhere`](Route::anywhere). A tap on a button
-/// that is not part of a question always goes to the routes.
+/// they were added, except that [`Route::mention`] and then [`Route::Any`] are tried last. During a
+/// conversation, messages go to the conversation unless they match a route marked
+/// [`anywhere`](Route::anywhere). A tap on a button that is not part of a question always goes to
+/// the routes.
 ///
 /// ```
 /// use botmesh::content::Kind;
@@ -75,6 +77,10 @@ pub enum Route {
     Gather(Box<Route>, Duration),
     /// Matches the inner route, and lets this word stop its answer. See [`Route::stop_on`].
     StopOn(Box<Route>, String),
+    /// Matches the inner route, with settings that can change. See [`Route::overrides`].
+    Overrides(Box<Route>, RouteOverridesFn),
+    /// Matches a group message that mentions the bot. See [`Route::mention`].
+    Mention,
 }
 
 /// The longest quiet period of [`Route::gather`].
@@ -86,6 +92,7 @@ pub(crate) struct RouteOptions {
     pub(crate) step_timeout: Option<Duration>,
     gather: Option<Duration>,
     stop_words: Vec<String>,
+    overrides: Option<RouteOverridesFn>,
 }
 
 impl RouteOptions {
@@ -101,7 +108,8 @@ impl RouteOptions {
 
 /// Returns `true` if the user typed one of `words`.
 pub(crate) fn is_stop_word(words: Option<&[String]>, message: &Message) -> bool {
-    words.is_some_and(|words| words.iter().any(|word| is_typed(word, &message.text)))
+    let is_said = |word: &String| is_typed(word, message.text_without_mention());
+    words.is_some_and(|words| words.iter().any(is_said))
         && !message.kind.starts_with(OWN_KINDS)
         && message.received() == Received::Text
 }
@@ -158,6 +166,13 @@ impl Route {
     #[doc(alias = "callback")]
     pub fn choice(id: impl Into<String>) -> Self {
         Self::Choice(id.into())
+    }
+
+    /// Matches a group message that mentions the bot or replies to it. Only [`Route::Any`] is tried
+    /// later. As with [`require_mention`](crate::BotBuilder::require_mention), the bot's name is
+    /// removed from the start of all group messages.
+    pub fn mention() -> Self {
+        Self::Mention
     }
 
     /// Matches messages for which the function returns `true`.
@@ -221,6 +236,14 @@ impl Route {
         Self::StopOn(Box::new(self), word.into())
     }
 
+    /// Sets a function that returns the route's current settings, so that they can change without a
+    /// restart. It is called several times for each message, and must not block.
+    #[doc(alias("reload", "dynamic"))]
+    #[must_use]
+    pub fn overrides(self, current: impl Fn() -> RouteOverrides + Send + Sync + 'static) -> Self {
+        Self::Overrides(Box::new(self), RouteOverridesFn(Arc::new(current)))
+    }
+
     /// Separates the pattern from its settings. The other private methods expect such a pattern.
     pub(crate) fn split(self) -> (Self, RouteOptions) {
         match self {
@@ -236,6 +259,10 @@ impl Route {
                 let (route, mut options) = route.split();
                 options.stop_words.push(word);
                 (route, options)
+            }
+            Self::Overrides(route, current) => {
+                let (route, options) = route.split();
+                (route, RouteOptions { overrides: Some(current), ..options })
             }
             Self::Anywhere(route) => {
                 let (route, options) = route.split();
@@ -303,10 +330,12 @@ impl Route {
             Self::Text(_)
             | Self::Words(_)
             | Self::Any
+            | Self::Mention
             | Self::Anywhere(_)
             | Self::WithPerson
             | Self::Gather(..)
             | Self::StopOn(..)
+            | Self::Overrides(..)
             | Self::StepTimeout(..) => false,
         }
     }
@@ -336,6 +365,7 @@ impl fmt::Display for Route {
             Self::Text(text) => write!(f, "{text:?}"),
             Self::Command(name) => write!(f, "/{name}"),
             Self::Any => write!(f, "any message"),
+            Self::Mention => write!(f, "a mention"),
             Self::Words(words) => write!(f, "one of {words:?}"),
             Self::Regex(pattern) => write!(f, "/{pattern}/"),
             Self::Kind(kind) => write!(f, "a message with {kind}"),
@@ -344,9 +374,10 @@ impl fmt::Display for Route {
             Self::When(_) => write!(f, "a custom predicate"),
             Self::WithPerson => write!(f, "a chat handed off to a human"),
             Self::Anywhere(route) => write!(f, "{route}, anywhere"),
-            Self::StepTimeout(route, _) | Self::Gather(route, _) | Self::StopOn(route, _) => {
-                write!(f, "{route}")
-            }
+            Self::StepTimeout(route, _)
+            | Self::Gather(route, _)
+            | Self::StopOn(route, _)
+            | Self::Overrides(route, _) => write!(f, "{route}"),
         }
     }
 }
@@ -367,20 +398,56 @@ impl From<String> for Route {
 pub(crate) struct Routed {
     pub(crate) route: Route,
     pub(crate) handler: Box<dyn AnyHandler>,
-    pub(crate) step_timeout: Option<Duration>,
-    pub(crate) gather: Option<Duration>,
-    pub(crate) stop_words: Option<Arc<[String]>>,
+    options: RouteOptions,
     regex: Option<Regex>,
     words: Vec<Word>,
 }
 
 impl Routed {
     pub(crate) fn is_stop_word(&self, message: &Message) -> bool {
-        is_stop_word(self.stop_words.as_deref(), message)
+        is_stop_word(self.stop_words().as_deref(), message)
+    }
+
+    fn current(&self) -> RouteOverrides {
+        let current = self.options.overrides.as_ref();
+        current.and_then(|current| overrides::read(&*current.0)).unwrap_or_default()
+    }
+
+    pub(crate) fn step_timeout(&self) -> Option<Duration> {
+        self.current().step_timeout.filter(|limit| !limit.is_zero()).or(self.options.step_timeout)
+    }
+
+    pub(crate) fn gather(&self) -> Option<Duration> {
+        self.current().gather.map(|quiet| quiet.min(GATHER_MAX)).or(self.options.gather)
+    }
+
+    /// Returns `true` if the route gathers messages, or may have done so earlier.
+    pub(crate) fn may_gather(&self) -> bool {
+        self.options.gather.is_some() || self.options.overrides.is_some()
+    }
+
+    pub(crate) fn stop_words(&self) -> Option<Arc<[String]>> {
+        let mut words = self.current().stop_on;
+        words.retain(|word| !word.trim().is_empty());
+        shared(words).or_else(|| shared(self.options.stop_words.clone()))
+    }
+
+    /// Returns `true` if the handler gets its messages even if the chat has a conversation.
+    pub(crate) fn runs_in_conversations(&self) -> bool {
+        matches!(self.route, Route::Anywhere(_) | Route::WithPerson)
     }
 
     pub(crate) fn is_command(&self) -> bool {
         matches!(self.route.plain(), Route::Command(_))
+    }
+
+    /// Returns `true` if the route gets a message only if no other route matches.
+    pub(crate) fn is_fallback(&self) -> bool {
+        matches!(self.route.plain(), Route::Any | Route::Mention)
+    }
+
+    fn takes_mention(&self, message: &Message) -> bool {
+        *self.route.plain() == Route::Mention && message.is_in_group() && message.mentions_bot()
     }
 
     pub(crate) fn is_handoff(&self) -> bool {
@@ -395,6 +462,7 @@ impl Routed {
     /// Returns `true` if the route could get this message.
     pub(crate) fn matches(&self, message: &Message) -> bool {
         *self.route.plain() == Route::Any
+            || self.takes_mention(message)
             || word(&message.text).is_some_and(|said| said.closest(self.words.iter()).is_some())
             || self.route.takes(message, self.regex.as_ref(), true)
     }
@@ -404,8 +472,6 @@ impl Routed {
 #[derive(Default)]
 pub(crate) struct Routes {
     all: Vec<Routed>,
-    /// The stop words of all routes, which apply to flows.
-    pub(crate) stop_words: Option<Arc<[String]>>,
 }
 
 fn shared(words: Vec<String>) -> Option<Arc<[String]>> {
@@ -415,24 +481,31 @@ fn shared(words: Vec<String>) -> Option<Arc<[String]>> {
 impl Routes {
     pub(crate) fn new(routes: Vec<(Route, Box<dyn AnyHandler>)>) -> Self {
         let ready = |(route, handler): (Route, Box<dyn AnyHandler>)| {
-            let (route, RouteOptions { step_timeout, gather, stop_words }) = route.split();
+            let (route, options) = route.split();
             let regex = match route.plain() {
                 // `BotBuilder::build` refuses one that is none.
                 Route::Regex(pattern) => Regex::new(pattern).ok(),
                 _ => None,
             };
             let words = route.simple_words();
-            let stop_words = shared(stop_words);
-            Routed { route, handler, step_timeout, gather, stop_words, regex, words }
+            Routed { route, handler, options, regex, words }
         };
-        let all: Vec<Routed> = routes.into_iter().map(ready).collect();
-        let words = all.iter().filter_map(|one| one.stop_words.as_deref()).flatten().cloned();
-        Self { stop_words: shared(words.collect()), all }
+        Self { all: routes.into_iter().map(ready).collect() }
+    }
+
+    /// Returns the stop words of all routes, which apply to flows.
+    pub(crate) fn stop_words(&self) -> Option<Arc<[String]>> {
+        let words = self.all.iter().filter_map(Routed::stop_words);
+        shared(words.flat_map(|words| words.to_vec()).collect())
     }
 
     /// Whether it matters if somebody has written before.
     pub(crate) fn ask_for_first_contact(&self) -> bool {
         self.all.iter().any(|one| *one.route.plain() == Route::FirstContact)
+    }
+
+    pub(crate) fn has_mention_route(&self) -> bool {
+        self.all.iter().any(|one| *one.route.plain() == Route::Mention)
     }
 
     /// Whose handler gets what is said to a person.
@@ -461,7 +534,7 @@ impl Routes {
         let plain = without_bot_name(&message.text);
         let is_exact =
             |one: &&Routed| one.route.is_exact(&message.text) || one.route.is_exact(&plain);
-        all().find(is_exact).or_else(|| {
+        let found = all().find(is_exact).or_else(|| {
             // Once for all routes.
             let said = word(&plain);
             let said = said.and_then(|said| said.closest(all().flat_map(|one| &one.words)));
@@ -469,7 +542,8 @@ impl Routes {
                 one.words.iter().any(|word| said == Some(word))
                     || one.route.takes(message, one.regex.as_ref(), is_first)
             })
-        })
+        });
+        found.or_else(|| all().find(|one| one.takes_mention(message)))
     }
 }
 

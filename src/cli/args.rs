@@ -9,7 +9,7 @@ use super::backup::{BackupArgs, RecoverArgs, RestoreArgs};
 use super::bench::args::Measurement;
 use super::encryption::CertificatesArgs;
 use super::failure::Failure;
-use super::node_args::{CallArgs, LeaveArgs, RunArgs, TuningArgs};
+use super::node_args::{CallArgs, HandlerArgs, LeaveArgs, RunArgs, TuningArgs};
 use super::nodes::{DrainArgs, ReplaceArgs};
 use super::operate::{CanStopArgs, ChatArgs, ChatVerb, Dead, TopArgs};
 use crate::config::Layers;
@@ -39,8 +39,8 @@ pub(crate) enum Verb {
     /// Start a local cluster for development, with all nodes on this machine
     Up(UpArgs),
     /// Run one node of a cluster
-    Run(RunArgs),
-    /// Chat with the bot in this terminal, without opening a port or storing anything
+    Run(NodeArgs),
+    /// Chat with the bot in this terminal, without a cluster and without storing anything
     Chat(ChatArgs),
     /// Run a command, report its exit to the cluster for fast failover, and restart it
     Supervise(SuperviseArgs),
@@ -109,11 +109,22 @@ pub(crate) struct UpArgs {
     no_sticky: bool,
     #[command(flatten)]
     tuning: TuningArgs,
-    /// Do not restart a node that exits
+    /// Do not restart a node or handler that exits
     #[arg(long)]
     no_restart: bool,
     #[command(flatten)]
     watch: WatchArgs,
+    #[command(flatten)]
+    handler: HandlerArgs,
+}
+
+/// `run`.
+#[derive(Debug, Args)]
+pub(crate) struct NodeArgs {
+    #[command(flatten)]
+    run: RunArgs,
+    #[command(flatten)]
+    handler: HandlerArgs,
 }
 
 /// What `up` and `supervise` do about deaths.
@@ -155,9 +166,22 @@ pub(crate) struct JoinArgs {
     pub(crate) member: String,
     #[command(flatten)]
     pub(crate) run: RunArgs,
+    #[command(flatten)]
+    handler: HandlerArgs,
 }
 
 impl Cli {
+    /// Returns the arguments that select an HTTP handler, or `None` if the subcommand runs no bot.
+    pub(crate) fn handler(&self) -> Option<&HandlerArgs> {
+        match &self.verb {
+            Verb::Up(UpArgs { handler, .. })
+            | Verb::Run(NodeArgs { handler, .. })
+            | Verb::Join(JoinArgs { handler, .. })
+            | Verb::Chat(ChatArgs { what: None, handler }) => Some(handler),
+            _ => None,
+        }
+    }
+
     /// Reads file, environment and flags, in that order.
     pub(crate) fn layers(&self) -> Result<Layers, Failure> {
         let mut layers = Layers::default();
@@ -166,13 +190,17 @@ impl Cli {
         }
         layers.environment(variables()?.into_iter())?;
         layers.flag("log", self.log.clone());
+        if let Some(handler) = self.handler() {
+            handler.layer(&mut layers);
+        }
         match &self.verb {
             Verb::Up(args) => args.layer(&mut layers),
-            Verb::Run(args) => args.layer(&mut layers),
+            Verb::Run(args) => args.run.layer(&mut layers),
             Verb::Bench { what: Measurement::Member(args) } => args.run.layer(&mut layers),
-            Verb::Bench { .. } | Verb::Chat(ChatArgs { what: None }) | Verb::Completions { .. } => {
-            }
-            Verb::Chat(ChatArgs { what: Some(ChatVerb::Show(args)) }) => {
+            Verb::Bench { .. }
+            | Verb::Chat(ChatArgs { what: None, .. })
+            | Verb::Completions { .. } => {}
+            Verb::Chat(ChatArgs { what: Some(ChatVerb::Show(args)), .. }) => {
                 args.call.layer(&mut layers)
             }
             Verb::Dead(what) => what.call().layer(&mut layers),

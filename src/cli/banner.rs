@@ -22,6 +22,11 @@ pub(crate) fn banner(settings: &Settings, own: &Program, flags: &[String]) -> St
     for (number, (public, cluster)) in (1..).zip(&addresses) {
         lines.push(format!("  n{number}  {label} http://{public}/  cluster {cluster}"));
     }
+    if let Some(handler) = &own.handler {
+        let state =
+            if handler.is_listening() { "" } else { " is not listening; messages wait for it" };
+        lines.push(format!("  handler  {}{state}", handler.describe()));
+    }
     if let Some((public, _)) = addresses.last() {
         lines.extend(curl_lines(settings, own, public));
     }
@@ -47,7 +52,7 @@ pub(crate) fn banner(settings: &Settings, own: &Program, flags: &[String]) -> St
 
 /// Returns the commands that send a message and read the replies, if that needs no credentials.
 fn curl_lines(settings: &Settings, own: &Program, public: &HostPort) -> Vec<String> {
-    let text = if own.entry == Entry::Binary { "order" } else { "hello" };
+    let text = if own.entry == Entry::Binary && own.handler.is_none() { "order" } else { "hello" };
     let (send, replies) = match own.frame(settings.demo_webhook) {
         Frame::Demo => ("webhooks/demo", "webhooks/demo/replies"),
         Frame::Own if settings.webchat == ChatAccess::Open => {

@@ -1,5 +1,8 @@
 //! What distinguishes one program that uses this command line from another.
 
+use super::failure::Failure;
+use super::handler::Handler;
+use super::handler::process::{HandlerProcess, Mode};
 use crate::bot::{Bot, Coordination};
 
 /// The providers that the command line adds to a bot.
@@ -14,7 +17,7 @@ pub(crate) enum Frame {
 /// The entry point that the program called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
-    /// The `botmesh` binary, which runs the demo bot.
+    /// The `botmesh` binary, which runs the demo bot or an HTTP handler.
     Binary,
     /// `main_with`.
     MainWith,
@@ -38,6 +41,8 @@ pub(crate) struct Program {
     /// Whether `App::coordination` replaced the placeholder.
     pub(crate) custom_coordinator: bool,
     pub(crate) routes: Vec<Routes>,
+    /// The HTTP handler that replaces the demo bot.
+    pub(crate) handler: Option<Handler>,
 }
 
 impl Program {
@@ -53,7 +58,17 @@ impl Program {
             coordination: None,
             custom_coordinator: false,
             routes: Vec::new(),
+            handler: None,
         }
+    }
+
+    /// Starts the command of the HTTP handler, if there is one.
+    pub(crate) fn start_handler(
+        &self,
+        mode: Mode,
+        restart: bool,
+    ) -> Result<Option<HandlerProcess>, Failure> {
+        self.handler.as_ref().map_or(Ok(None), |handler| handler.start(mode, restart))
     }
 
     /// Returns whether the program has the `demo` webhook, which `demo_webhook` can turn off.

@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::handler::Handler;
 use crate::bot::Bot;
 use crate::http::cluster::Probe;
 use crate::http::descriptors::Doors;
@@ -13,6 +14,7 @@ use crate::raft::{Node, Role};
 pub(crate) struct Health {
     node: Node,
     doors: Doors,
+    handler: Option<Handler>,
     // Set once, read by every probe.
     bot_ready: AtomicBool,
     // Set once: the listener that measures runs before there is a bot.
@@ -20,8 +22,8 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    pub(crate) fn new(node: Node, doors: Doors) -> Self {
-        Self { node, doors, bot_ready: AtomicBool::new(false), bot: OnceLock::new() }
+    pub(crate) fn new(node: Node, doors: Doors, handler: Option<Handler>) -> Self {
+        Self { node, doors, handler, bot_ready: AtomicBool::new(false), bot: OnceLock::new() }
     }
 
     /// There is a bot, whose figures are published from now on.
@@ -40,6 +42,9 @@ impl Probe for Health {
     fn ready(&self) -> Result<(), String> {
         if let Some(why) = self.node.unready_reason() {
             return Err(why);
+        }
+        if self.handler.as_ref().is_some_and(|handler| !handler.has_listened.is_cancelled()) {
+            return Err("the handler's command is not listening yet".to_owned());
         }
         if !self.bot_ready.load(Ordering::Acquire) {
             return Err("the bot has no session with the cluster yet".to_owned());
@@ -116,6 +121,10 @@ impl Probe for Health {
         self.doors.measure(text);
         if let Some(bot) = self.bot.get() {
             metrics::write_bot(text, bot);
+        }
+        if let Some(handler) = &self.handler {
+            let help = "1 if the HTTP handler is reachable from this node, otherwise 0";
+            text.gauge("botmesh_handler_reachable", help, u64::from(handler.http.is_reachable()));
         }
         let ready = u64::from(self.ready().is_ok());
         text.gauge("botmesh_ready", "1 if /readyz returns 200, otherwise 0", ready);

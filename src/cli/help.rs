@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Command, CommandFactory};
 
 use super::args::Cli;
@@ -22,7 +23,9 @@ pub(crate) fn command(program: &Program) -> Command {
     let about = match &program.about {
         _ if demo => {
             "Fault-tolerant chat bots whose replicas form their own Raft cluster.\n\n\
-             This binary runs a demo bot and administers any Botmesh cluster."
+             This binary runs a bot that is written in any language as an HTTP handler, as in \
+             `botmesh up -- python bot.py`. Without a handler, it runs a demo bot. It also \
+             administers any Botmesh cluster."
         }
         Some(about) => about,
         None => "A chat bot built with Botmesh.",
@@ -30,6 +33,7 @@ pub(crate) fn command(program: &Program) -> Command {
     // clap needs static strings, and this runs at most twice per process.
     let (name, version): (&str, &str) = (program.name.clone().leak(), version.leak());
     describe(Cli::command(), program)
+        .subcommands(demo.then(super::new::command))
         .name(name)
         .version(version)
         .about(about.to_owned())
@@ -41,8 +45,24 @@ pub(crate) fn command(program: &Program) -> Command {
         })
 }
 
+/// Adds a tip to the error for a handler's command that lacks the preceding `--`.
+pub(crate) fn suggest_separator(mut error: clap::Error) -> clap::Error {
+    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    if error.kind() == clap::error::ErrorKind::UnknownArgument
+        && !context(ContextKind::InvalidArg).starts_with('-')
+        && context(ContextKind::Usage).contains("[-- <COMMAND>...]")
+    {
+        let tip = "to start a handler, put `--` before its command, as in `-- python3 bot.py`";
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
+}
+
 /// Returns whether a setting has any effect in this program.
 fn applies(key: &Key, program: &Program) -> bool {
+    if key.name.starts_with("handler_") {
+        return program.entry == Entry::Binary;
+    }
     program.has_demo_webhook() || !matches!(key.name, "demo_webhook" | "reply_url")
 }
 
@@ -50,6 +70,9 @@ fn applies(key: &Key, program: &Program) -> bool {
 fn describe(command: Command, program: &Program) -> Command {
     let describe_flag = |flag: Arg| {
         let name = flag.get_id().as_str();
+        if name == "handler_command" {
+            return flag.hide(program.entry != Entry::Binary);
+        }
         let Some(key) = config::find(name.strip_prefix("no_").unwrap_or(name)) else { return flag };
         if !applies(key, program) {
             return flag.hide(true);

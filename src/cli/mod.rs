@@ -29,9 +29,11 @@ pub(crate) mod encryption;
 pub(crate) mod exposure;
 pub(crate) mod failure;
 pub(crate) mod frame;
+pub(crate) mod handler;
 pub(crate) mod health;
 pub(crate) mod help;
 pub(crate) mod log_limit;
+pub(crate) mod new;
 pub(crate) mod node_args;
 pub(crate) mod node_bot;
 pub(crate) mod nodes;
@@ -61,10 +63,12 @@ pub use app::App;
 use args::{Cli, Verb};
 use failure::Failure;
 use frame::{Entry, Program};
+use handler::Handler;
+use handler::process::Mode;
 use operate::{ChatArgs, ChatVerb};
 use output::{call, escape, say};
 
-/// Runs the `botmesh` binary with its demo bot, and returns the exit code for `main`.
+/// Runs the `botmesh` binary with its demo bot or an HTTP handler, and returns the exit code for `main`.
 pub fn main() -> ExitCode {
     start(Program::new(Entry::Binary), Box::new(demo::flows))
 }
@@ -121,15 +125,21 @@ fn start(program: Program, flows: Box<dyn FnOnce(BotBuilder) -> BotBuilder + '_>
 /// `up` and `supervise` stay on the main thread, because their children's lives are tied to that thread
 /// (see [`crate::supervise`]).
 fn dispatch(
-    program: Program,
-    flows: Box<dyn FnOnce(BotBuilder) -> BotBuilder + '_>,
+    mut program: Program,
+    mut flows: Box<dyn FnOnce(BotBuilder) -> BotBuilder + '_>,
 ) -> Result<(), Failure> {
-    let matches = help::command(&program).get_matches();
+    let matches = help::command(&program)
+        .try_get_matches()
+        .unwrap_or_else(|error| help::suggest_separator(error).exit());
+    // Only the `botmesh` binary has this subcommand, and `subcommand_matches` panics on an unknown name.
+    if let Some((new::NAME, matches)) = matches.subcommand() {
+        return new::new(matches);
+    }
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let layers = cli.layers()?;
     let mut settings = Settings::from_layers(&layers)?;
     let unset = config::find("log").is_some_and(|key| key.default == settings.log);
-    if matches!(cli.verb, Verb::Chat(ChatArgs { what: None })) && unset {
+    if matches!(cli.verb, Verb::Chat(ChatArgs { what: None, .. })) && unset {
         // What the bot says is not to be looked for among lines of the log.
         settings.log = "warn".to_owned();
     }
@@ -145,10 +155,31 @@ fn dispatch(
         // Not only nodes need them: `up` and `supervise` derive their shutdown grace from the timeouts.
         node_bot::apply_defaults(options, &layers, &mut settings);
     }
+    if let Some(args) = cli.handler() {
+        // A witness may share its configuration with the other nodes.
+        let is_witness = settings.witness && matches!(cli.verb, Verb::Run(_) | Verb::Join(_));
+        if !is_witness {
+            program.handler = Handler::select(program.entry, &layers, &args.handler_command)?;
+        } else if !args.handler_command.is_empty() {
+            let why = "a witness runs no handler; remove the command after `--`";
+            return Err(Failure::Usage(why.to_owned()));
+        }
+    }
+    if let Some(Handler { http, .. }) = program.handler.clone() {
+        flows = Box::new(move |bot| http.install(bot));
+    }
+    let has_handler = program.handler.is_some() || layers.is_set("handler_url");
+    if has_handler && matches!(cli.verb, Verb::Run(_) | Verb::Join(_) | Verb::Doctor(_)) {
+        // In production, a real bot gets no unauthenticated webhook unless the operator enables it.
+        settings.demo_webhook &= layers.is_set("demo_webhook");
+    }
     match &cli.verb {
         Verb::Up(_) => {
             // Its nodes read them, too; what is wrong is said here, once.
             providers::of(&layers)?;
+            if cli.config.is_none() && std::path::Path::new("botmesh.toml").is_file() {
+                tracing::warn!("botmesh.toml is not read unless you pass `--config botmesh.toml`");
+            }
             up::up(&settings, &layers, cli.config.as_deref(), &program)
         }
         Verb::Status(args) => call(status::show(&settings, args)),
@@ -156,10 +187,14 @@ fn dispatch(
         Verb::Leave(args) => call(client::leave(&settings, args)),
         Verb::Run(_) | Verb::Join(_) => {
             let flows = providers::adding(providers::of(&layers)?, flows);
+            let _command = program.start_handler(Mode::Node, true)?;
             run::run(&settings, &layers, flows, program)
         }
-        Verb::Chat(ChatArgs { what: None }) => chat::chat(flows),
-        Verb::Chat(ChatArgs { what: Some(ChatVerb::Show(args)) }) => {
+        Verb::Chat(ChatArgs { what: None, .. }) => {
+            let _command = program.start_handler(Mode::Quiet, true)?;
+            chat::chat(flows, &settings, program.handler.as_ref())
+        }
+        Verb::Chat(ChatArgs { what: Some(ChatVerb::Show(args)), .. }) => {
             call(operate::show_chat(&settings, args))
         }
         Verb::Dead(what) => call(operate::dead(&settings, what)),

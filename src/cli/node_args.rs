@@ -41,11 +41,30 @@ pub(crate) struct RunArgs {
     no_sticky: bool,
     #[arg(long)]
     witness: bool,
+    /// Serve the unauthenticated webhook `/webhooks/demo` even with an HTTP handler
+    #[arg(long, conflicts_with = "no_demo_webhook")]
+    demo_webhook: bool,
     /// Passed by `up` if it restarts this process when it exits
     #[arg(long, hide = true)]
     under_up: bool,
     #[command(flatten)]
     tuning: TuningArgs,
+}
+
+/// Selects an HTTP handler, in the subcommands that run the bot.
+#[derive(Debug, Args)]
+pub(crate) struct HandlerArgs {
+    #[arg(long, value_name = "URL")]
+    handler_url: Option<String>,
+    #[arg(long, value_name = "SECRET")]
+    handler_secret: Option<String>,
+    #[arg(long, value_name = "FILE")]
+    handler_secret_file: Option<String>,
+    #[arg(long, value_name = "URL")]
+    handler_turn_url: Option<String>,
+    /// Command that serves an HTTP handler on the port in its PORT variable, such as `python bot.py`
+    #[arg(last = true, value_name = "COMMAND")]
+    pub(crate) handler_command: Vec<String>,
 }
 
 /// How a node works, whichever verb starts it.
@@ -159,7 +178,17 @@ impl RunArgs {
         layers.flag("public_peers", self.public_peers.clone());
         layers.flag("witness", self.witness.then(|| "true".to_owned()));
         layers.flag("sticky", self.no_sticky.then(|| "false".to_owned()));
+        layers.flag("demo_webhook", self.demo_webhook.then(|| "true".to_owned()));
         self.tuning.layer(layers);
+    }
+}
+
+impl HandlerArgs {
+    pub(crate) fn layer(&self, layers: &mut Layers) {
+        layers.flag("handler_url", self.handler_url.clone());
+        layers.flag("handler_secret", self.handler_secret.clone());
+        layers.flag("handler_secret_file", self.handler_secret_file.clone());
+        layers.flag("handler_turn_url", self.handler_turn_url.clone());
     }
 }
 

@@ -18,12 +18,15 @@ use crate::types::{Prefix, ReplicaId};
 
 /// The bot's namespace in the cluster. Stored data depends on it.
 const PREFIX: &str = "demo";
+/// The namespace of an HTTP handler, which must not inherit the demo bot's conversations and message ids.
+const HANDLER_PREFIX: &str = "handler";
 /// Timeouts are added to instants, which `Duration::MAX` would overflow.
 const TIMEOUT_MAX: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// Returns the bot's namespace.
-pub(crate) fn prefix() -> Result<Prefix, Failure> {
-    Prefix::new(PREFIX).map_err(|error| Failure::Other(error.to_string()))
+pub(crate) fn prefix(program: &Program) -> Result<Prefix, Failure> {
+    let name = if program.handler.is_some() { HANDLER_PREFIX } else { PREFIX };
+    Prefix::new(name).map_err(|error| Failure::Other(error.to_string()))
 }
 
 /// Returns the default options, with a placeholder coordinator that is never opened.
@@ -85,6 +88,7 @@ pub(crate) struct Draft {
     builder: BotBuilder,
     options: Coordination,
     frame: Frame,
+    prefix: Prefix,
 }
 
 impl Draft {
@@ -141,13 +145,13 @@ impl Draft {
             builder.page_mut().upload_bytes = DEMO_UPLOAD_BYTES;
         }
         apply_page_settings(builder.page_mut(), layers)?;
-        Ok(Self { builder, options, frame })
+        Ok(Self { builder, options, frame, prefix: prefix(program)? })
     }
 
     /// Builds the bot on this node.
     pub(crate) async fn build(self, settings: &Settings, node: &Node) -> Result<Bot, Failure> {
-        let Self { mut builder, options, frame } = self;
-        let store = GroupStore::new(node.as_group(), prefix()?);
+        let Self { mut builder, options, frame, prefix } = self;
+        let store = GroupStore::new(node.as_group(), prefix);
         let session =
             CoordinatorOptions { lease: settings.lease, replica_id: Some(ReplicaId::random()) };
         let coordination = Coordination {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::client::{Client, columns, find, pretty};
 use super::failure::Failure;
-use super::node_args::CallArgs;
+use super::node_args::{CallArgs, HandlerArgs};
 use super::output::{clear_screen, escape_line, program, say};
 use super::status::{describe, table};
 use super::stored_files;
@@ -132,9 +132,12 @@ pub(crate) async fn dead(settings: &Settings, what: &Dead) -> Result<String, Fai
 
 /// `chat`.
 #[derive(Debug, Args)]
+#[command(subcommand_value_name = "SUBCOMMAND")]
 pub(crate) struct ChatArgs {
     #[command(subcommand)]
     pub(crate) what: Option<ChatVerb>,
+    #[command(flatten)]
+    pub(crate) handler: HandlerArgs,
 }
 
 /// What can be done about a chat of a running group.

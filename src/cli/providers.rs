@@ -13,9 +13,11 @@ type Made = Result<Arc<dyn Provider>, Error>;
 type Make = fn(&mut ProviderTable) -> Made;
 
 /// Every kind, and what makes it.
-const KINDS: [(&str, Make); 8] = [
+const KINDS: [(&str, Make); 10] = [
     ("telegram", telegram),
     ("discord", discord),
+    ("slack", slack),
+    ("matrix", matrix),
     ("whatsapp", whatsapp),
     ("messenger", messenger),
     ("instagram", instagram),
@@ -53,7 +55,9 @@ pub(crate) fn adding(
 #[cfg(not(all(
     feature = "discord",
     feature = "email",
+    feature = "matrix",
     feature = "meta",
+    feature = "slack",
     feature = "telegram",
     feature = "whatsapp-web"
 )))]
@@ -64,7 +68,13 @@ fn absent(table: &ProviderTable, feature: &str) -> Made {
 }
 
 /// Reads the account's rate limit.
-#[cfg(any(feature = "discord", feature = "meta", feature = "telegram"))]
+#[cfg(any(
+    feature = "discord",
+    feature = "matrix",
+    feature = "meta",
+    feature = "slack",
+    feature = "telegram"
+))]
 fn per_second(table: &mut ProviderTable) -> Result<Option<u32>, Error> {
     let Some(text) = table.take("per_second")? else { return Ok(None) };
     text.parse().map(Some).map_err(|_| {
@@ -82,15 +92,10 @@ fn telegram(table: &mut ProviderTable) -> Made {
     if let Some(messages) = per_second(table)? {
         telegram = telegram.per_second(messages);
     }
-    let mut is_on = |name: &'static str| match table.take(name)?.as_deref() {
-        None | Some("false") => Ok(false),
-        Some("true") => Ok(true),
-        Some(other) => Err(table.fault(format!("`{name}` is {other:?}; use true or false"))),
-    };
-    if is_on("channel_posts")? {
+    if table.is_on("channel_posts")? {
         telegram = telegram.channel_posts();
     }
-    if is_on("drafts")? {
+    if table.is_on("drafts")? {
         telegram = telegram.drafts();
     }
     if let Some(url) = table.take_nonempty("webhook")? {
@@ -121,6 +126,26 @@ fn discord(table: &mut ProviderTable) -> Made {
 #[cfg(not(feature = "discord"))]
 fn discord(table: &mut ProviderTable) -> Made {
     absent(table, "discord")
+}
+
+#[cfg(feature = "slack")]
+mod slack;
+#[cfg(feature = "slack")]
+use slack::slack;
+
+#[cfg(not(feature = "slack"))]
+fn slack(table: &mut ProviderTable) -> Made {
+    absent(table, "slack")
+}
+
+#[cfg(feature = "matrix")]
+mod matrix;
+#[cfg(feature = "matrix")]
+use matrix::matrix;
+
+#[cfg(not(feature = "matrix"))]
+fn matrix(table: &mut ProviderTable) -> Made {
+    absent(table, "matrix")
 }
 
 #[cfg(feature = "meta")]
@@ -174,6 +199,13 @@ fn whatsapp_web(table: &mut ProviderTable) -> Made {
     if let Some(number) = table.take("link_number")? {
         device = device.link_number(number);
     }
+    if let Some(text) = table.take("per_minute")? {
+        device = device.per_minute(text.parse().map_err(|_| {
+            let fix = "use a whole number of messages, such as 30";
+            table.fault(format!("`per_minute` is {text:?}; {fix}"))
+        })?);
+    }
+    table.reject("per_second", "is not supported by WhatsApp Web; use `per_minute`")?;
     Ok(Arc::new(device))
 }
 
@@ -346,6 +378,15 @@ mod tests {
                 "[providers.telegram]\ntoken = \"1\"\nper_second = -1",
                 ["`per_second` is \"-1\"", "such as 20"],
             ),
+            (
+                "[providers.slack]\nbot_token = \"t\"",
+                ["`token` is missing", "instead of `bot_token`"],
+            ),
+            (
+                "[providers.telegram]\ntoken = \"1\"\ndrafts = \"maybe\"",
+                ["line 3", "true or false"],
+            ),
+            ("[providers.telegram]\nper_second = 0.5", ["line 2", "a whole number"]),
             ("[providers.fax]\n", ["`fax`", "set `kind` to one of telegram"]),
             ("providers = 7", ["line 1", "[providers.telegram]"]),
             ("[providers]\ntelegram = 7", ["line 2", "use a table"]),

@@ -64,9 +64,8 @@ pub(crate) fn run(
 /// The runtime of a process that is a node.
 pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     // The allocator's regions in huge pages make an idle node 100 MiB instead of 43, and the kernel
-    // frees a killed process's memory before it closes its sockets: lean is fast to fail over. A
-    // kernel that cannot say so has none.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    // frees a killed process's memory before it closes its sockets: lean is fast to fail over.
+    crate::platform::current().disable_huge_pages();
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     crate::memory::give_back(&mut builder);
     let runtime = builder.enable_all().build();
@@ -144,8 +143,7 @@ fn name(settings: &Settings) -> Result<String, Failure> {
     if let Some(name) = &settings.name {
         return Ok(name.clone());
     }
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let host = host.trim().to_owned();
+    let host = crate::platform::current().host_name();
     crate::types::check_name("name", &host).map_err(|error| {
         Failure::Usage(format!("cannot use the host name as the node's name: {error}; set --name"))
     })?;
@@ -284,10 +282,10 @@ impl Parts {
         program: Program,
     ) -> Result<Self, Failure> {
         let stop = Stop::default();
-        let (public, _) = local(&ports.public)?;
+        let (public, public_port) = local(&ports.public)?;
         let (cluster, _) = local(&ports.cluster)?;
         let doors = http::descriptors::Doors::new();
-        let health = Arc::new(Health::new(node.clone(), doors.clone()));
+        let health = Arc::new(Health::new(node.clone(), doors.clone(), program.handler.clone()));
         let (operated, exposure) = (http::operate::Operated::default(), Exposure::default());
         let console = http::console::Console::new(
             node.clone(),
@@ -341,7 +339,7 @@ impl Parts {
         };
         let bot = draft.build(settings, &node).await?;
         console.follow(&bot);
-        operated.set(bot.clone(), node.as_group(), prefix()?);
+        operated.set(bot.clone(), node.as_group(), prefix(&program)?);
         health.watch(bot.clone());
         let origins = public_routes::origins(layers, &public)?;
         let app = public_routes::built_in(
@@ -353,11 +351,21 @@ impl Parts {
             stop.public.clone(),
             &exposure,
         );
-        let app = public_routes::add_custom(app, &bot, program.routes)?;
+        let mut app = public_routes::add_custom(app, &bot, program.routes)?;
+        if let Some(handler) = &program.handler {
+            let listener = HostPort { port: public_port, ..settings.public.clone() };
+            handler.set_turn_url(&listener, &ports.advertise.host)?;
+            app = app.merge(handler.http.router());
+        }
         let public_listener = listen(ports.public, Tls::off(), app, doors.public, &stop.public)?;
         let asked = stop.bot.clone();
-        let running = bot.clone();
-        let running = task::spawn(async move { running.run_until(asked.cancelled()).await });
+        let (running, handler) = (bot.clone(), program.handler);
+        let running = task::spawn(async move {
+            match handler {
+                Some(handler) => handler.run_bot(running, asked).await,
+                None => running.run_until(asked.cancelled()).await,
+            }
+        });
         task::spawn(async move {
             // Not `ready()`: a standby of a polled service is one that may be counted on.
             bot.started().await;

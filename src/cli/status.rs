@@ -28,6 +28,20 @@ pub(crate) struct Description {
     version: Option<String>,
     botmesh_version: String,
     witness: bool,
+    /// Whether the node's HTTP handler is reachable, or `None` if it has no such handler.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    handler_reachable: Option<bool>,
+}
+
+impl Description {
+    fn kind(&self) -> &'static str {
+        match self.handler_reachable {
+            _ if self.witness => "witness",
+            None => "bot",
+            Some(true) => "handler",
+            Some(false) => "handler (down)",
+        }
+    }
 }
 
 /// Returns the route that describes this node's program.
@@ -37,8 +51,14 @@ pub(crate) fn router(program: &Program, witness: bool) -> Router {
         version: program.version.clone(),
         botmesh_version: env!("CARGO_PKG_VERSION").to_owned(),
         witness,
+        handler_reachable: None,
     };
-    Router::new().route(PATH, get(move || std::future::ready(Json(description.clone()))))
+    let handler = program.handler.clone();
+    let describe = move || async move {
+        let handler_reachable = handler.map(|handler| handler.http.is_reachable());
+        Json(Description { handler_reachable, ..description })
+    };
+    Router::new().route(PATH, get(describe))
 }
 
 /// `botmesh status`.
@@ -95,7 +115,7 @@ pub(crate) fn table(status: &Status, described: &BTreeMap<NodeId, Description>) 
         let reachable = if node.reachable { "yes" } else { "no" };
         let role = word(node.role);
         let description = described.get(&node.id);
-        let kind = description.map_or("-", |found| if found.witness { "witness" } else { "bot" });
+        let kind = description.map_or("-", Description::kind);
         let version = description.map_or("-".to_owned(), |found| match &found.version {
             Some(version) => format!("{version} (botmesh {})", found.botmesh_version),
             None => format!("botmesh {}", found.botmesh_version),

@@ -21,12 +21,14 @@ use super::banner::banner;
 use super::client::Client;
 use super::failure::Failure;
 use super::frame::Program;
+use super::handler::process::Mode;
+use super::handler::{Handler, SECRET_VARIABLE};
 use super::output::{program, say};
 use super::{encryption, ports, secret};
 use crate::config::{HostPort, Layers, Settings};
 use crate::permissions;
 use crate::raft::{OpenError, Role};
-use crate::supervise::{Event, Order, Output, Spec};
+use crate::supervise::{Event, Order, Output, Spec, Variable};
 use crate::{raft, supervise};
 
 /// How long a node may take to end beyond what it waits for steps: longer than its own bound.
@@ -80,9 +82,16 @@ pub(crate) fn up(
         |plan: &Plan| Client::with(plan.cluster.dialled_here(), secret.clone(), tls.clone());
     let clients: Vec<Client> = plans.iter().map(client).collect();
     let forwarded = forwarded_flags(layers, config);
-    let children = plans.iter().map(|plan| child(settings, &forwarded, &plans, plan, &program));
+    let mut children: Vec<Spec> =
+        plans.iter().map(|plan| child(settings, &forwarded, &plans, plan, &program)).collect();
+    let variables = match &own.handler {
+        Some(handler) => pass_handler(handler, settings, &mut children)?,
+        None => Vec::new(),
+    };
+    // It is dropped after the nodes have exited, so it serves their last turns.
+    let _command = own.start_handler(Mode::Up, settings.restart)?;
     let options = supervise::Options {
-        children: children.collect(),
+        children,
         restart: settings.restart,
         grace: grace(settings),
         report: settings.supervise,
@@ -92,7 +101,7 @@ pub(crate) fn up(
     let runtime = runtime
         .map_err(|error| Failure::Other(format!("cannot start the async runtime: {error}")))?;
     let banner = || banner(settings, own, &forwarded);
-    runtime.block_on(watch_over(settings, &plans, &clients, options, &own.name, banner))
+    runtime.block_on(watch_over(settings, &plans, &clients, options, &variables, &own.name, banner))
 }
 
 fn plan(settings: &Settings) -> Result<Vec<Plan>, Failure> {
@@ -182,11 +191,41 @@ fn forwarded_flags(layers: &Layers, config: Option<&Path>) -> Vec<String> {
     const NOT_FORWARDED: [&str; 7] =
         ["nodes", "dir", "public", "cluster", "restart", "supervise", "hang_timeout"];
     let flags = layers.flags().filter(|(key, _)| !NOT_FORWARDED.contains(&key.name));
+    // See `pass_handler`.
+    let flags = flags.filter(|(key, _)| !key.name.starts_with("handler_"));
     let flags = flags.map(|(key, value)| match key.default {
         "true" => key.flag().replacen("--", "--no-", 1),
         _ => format!("{}={value}", key.flag()),
     });
     config.map(|path| format!("--config={}", path.display())).into_iter().chain(flags).collect()
+}
+
+/// Adds the handler's settings to the nodes' arguments. Returns the variables for the nodes' environment, which has
+/// the secret because other users can read arguments.
+fn pass_handler(
+    handler: &Handler,
+    settings: &Settings,
+    nodes: &mut [Spec],
+) -> Result<Vec<Variable>, Failure> {
+    for (offset, node) in (0..).zip(nodes) {
+        if settings.demo_webhook {
+            node.arguments.push("--demo-webhook".to_owned());
+        }
+        let Some(mut url) = handler.turn_url.clone() else { continue };
+        let port = url.port_or_known_default().and_then(|port| port.checked_add(offset));
+        if port.is_none() || url.set_port(port).is_err() {
+            let why =
+                "`handler_turn_url`: the nodes would need ports above 65535; use a lower port";
+            return Err(Failure::Usage(why.to_owned()));
+        }
+        node.arguments.push(format!("--handler-turn-url={url}"));
+    }
+    let mut variables = vec![("BOTMESH_HANDLER_URL", Some(handler.url.to_string()))];
+    if let Some(secret) = &handler.secret {
+        variables.push((SECRET_VARIABLE, Some(secret.clone())));
+        variables.push(("BOTMESH_HANDLER_SECRET_FILE", None));
+    }
+    Ok(variables)
 }
 
 fn child(
@@ -232,6 +271,7 @@ async fn watch_over(
     plans: &[Plan],
     clients: &[Client],
     options: supervise::Options,
+    variables: &[Variable],
     name: &str,
     banner: impl Fn() -> String,
 ) -> Result<(), Failure> {
@@ -241,7 +281,7 @@ async fn watch_over(
     let mut terminate = signal(SignalKind::terminate()).map_err(fault)?;
     let (orders, receiver) = watch::channel(Order::Run);
     let (sender, mut events) = mpsc::channel(1024);
-    let children = supervise::run(options, receiver, sender);
+    let children = supervise::run_with(options, variables, receiver, sender);
     let ready = wait_ready(plans, clients, name);
     tokio::pin!(children, ready);
     let mut announced = false;

@@ -106,6 +106,33 @@ pub const KEYS: &[Key] = &[
     ),
     key("tls_ca", "derived from the secret", "File of trusted CA certificates."),
     key(
+        "handler_url",
+        "none",
+        "URL of an HTTP handler, which replaces the demo bot. The node posts each turn to this \
+         URL. If a command follows `--`, the URL must be on loopback, and defaults to a free port.",
+    ),
+    key(
+        "handler_secret",
+        "none",
+        "Secret that signs the requests to the HTTP handler. It consists of `whsec_` and a key in \
+         Base64, and is required unless `handler_url` is on loopback. Set it in the environment or \
+         use `handler_secret_file`, because other users can read a flag. A command after `--` \
+         gets a random secret by default.",
+    ),
+    key(
+        "handler_secret_file",
+        "none",
+        "File that contains `handler_secret`. Its mode should be 0600.",
+    ),
+    key(
+        "handler_turn_url",
+        "/turn on the public listener",
+        "URL at which the HTTP handler reaches this node. It must lead to this node's public \
+         listener, not to a load balancer. If `public` is a wildcard address, the default host is \
+         `127.0.0.1` for a handler on loopback, and otherwise the host in `advertise`. `up` uses \
+         consecutive ports, starting with this URL's.",
+    ),
+    key(
         "reply_url",
         "none",
         "URL to which the demo webhook posts its replies. Without it, clients fetch them from \
@@ -233,7 +260,8 @@ pub const KEYS: &[Key] = &[
         "demo_webhook",
         "true",
         "Serve the unauthenticated webhook `/webhooks/demo`. Only the `botmesh` binary and \
-         programs that call `main_with` have this webhook.",
+         programs that call `main_with` have this webhook. With an HTTP handler, the default is \
+         `true` for `up` and `false` for `run`.",
     ),
     key(
         "webchat",

@@ -12,6 +12,9 @@ use super::providers::ProviderTable;
 use super::values::{Given, is_quoted, plain};
 use crate::redact::redact;
 
+/// The path of the configuration file, and the variables that the SDKs read, without their prefix.
+const NOT_SETTINGS: [&str; 3] = ["CONFIG", "HANDLER_LISTEN", "BINARY"];
+
 /// The unparsed settings from all sources. Flags override the environment, which overrides the file.
 #[derive(Clone, Debug, Default)]
 pub struct Layers {
@@ -61,15 +64,15 @@ impl Layers {
         Ok(())
     }
 
-    /// Reads the variables that start with `BOTMESH_`, except `BOTMESH_CONFIG` and the internal
-    /// `BOTMESH__…` variables. An empty variable resets a setting from the file to its default.
+    /// Reads the variables that start with `BOTMESH_`, except `BOTMESH_CONFIG`, the variables of the SDKs and the
+    /// internal `BOTMESH__…` variables. An empty variable resets a setting from the file to its default.
     pub fn environment(
         &mut self,
         variables: impl Iterator<Item = (String, String)>,
     ) -> Result<(), Error> {
         for (name, text) in variables {
             let Some(rest) = name.strip_prefix("BOTMESH_") else { continue };
-            if rest.starts_with('_') || rest == "CONFIG" || is_service_link(rest) {
+            if rest.starts_with('_') || NOT_SETTINGS.contains(&rest) || is_service_link(rest) {
                 continue;
             }
             let key = known(&rest.to_ascii_lowercase(), || Place::Variable(name.clone()))?;

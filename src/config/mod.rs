@@ -10,6 +10,7 @@
 mod address;
 mod encryption;
 mod error;
+mod handler;
 mod keys;
 mod layers;
 mod providers;
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 pub use address::HostPort;
 pub use error::{Error, Place};
+pub(crate) use handler::{HandlerSettings, is_loopback, is_loopback_url};
 pub use keys::{KEYS, Key, find};
 pub use layers::Layers;
 pub use providers::ProviderTable;

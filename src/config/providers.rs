@@ -45,7 +45,7 @@ impl ProviderTable {
                 let place = place(name.span().start);
                 let text = plain(value.get_ref()).ok_or_else(|| {
                     let why =
-                        format!("`{}` must be a string or an array of strings", name.get_ref());
+                        format!("`{}` must be a string, a whole number, true or false, or an array of strings", name.get_ref());
                     fault(name.span().start, &id, &why)
                 })?;
                 values.insert(name.get_ref().to_string(), Given { text, place });
@@ -85,7 +85,23 @@ impl ProviderTable {
     /// Removes and returns a required setting, which must not be empty.
     pub fn need(&mut self, name: &str) -> Result<String, Error> {
         self.take_nonempty(name)?.ok_or_else(|| {
-            self.fault(format!("`{name}` is missing; set `{name}`, `{name}_file` or `{name}_env`"))
+            // Platforms have their own names for the same setting.
+            let aliases = ["access", "api", "bot"].map(|prefix| format!("{prefix}_{name}"));
+            let alias =
+                self.values.keys().find(|key| aliases.iter().any(|one| key.starts_with(one)));
+            let instead = alias.map(|key| format!(" instead of `{key}`")).unwrap_or_default();
+            self.fault(format!(
+                "`{name}` is missing; set `{name}`, `{name}_file` or `{name}_env`{instead}"
+            ))
+        })
+    }
+
+    /// Removes and returns a boolean setting, which defaults to `false`.
+    #[cfg(any(feature = "matrix", feature = "slack", feature = "telegram"))]
+    pub(crate) fn is_on(&mut self, name: &str) -> Result<bool, Error> {
+        let Some((given, _)) = self.take_given(name)? else { return Ok(false) };
+        super::values::boolean(&given.text).map_err(|fix| {
+            self.fault_at(&given.place, format!("`{name}` is {:?}; {fix}", given.text))
         })
     }
 

@@ -41,6 +41,10 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// The kinds that are sent as files.
+    pub const MEDIA: [Self; 6] =
+        [Self::Photo, Self::Video, Self::Audio, Self::Voice, Self::Document, Self::Sticker];
+
     /// Every kind of content.
     pub const ALL: [Self; 16] = [
         Self::Text,

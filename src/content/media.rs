@@ -233,24 +233,23 @@ impl Media {
     }
 
     /// Returns `true` if the MIME type is known and is not one of `types`.
-    #[cfg(any(feature = "discord", feature = "meta", feature = "telegram"))]
-    pub(crate) fn is_none_of(&self, types: &[&str]) -> bool {
+    pub fn is_none_of(&self, types: &[&str]) -> bool {
         self.known_type().is_some_and(|mime| !types.contains(&mime.as_str()))
     }
 
-    #[cfg(any(feature = "meta", feature = "telegram"))]
+    #[allow(dead_code, reason = "only optional providers use it")]
     pub(crate) fn details(&self) -> FileDetails {
         self.file.as_ref().map(|file| file.details).unwrap_or_default()
     }
 
     /// The same, by what the platform calls it from now on.
-    #[cfg(feature = "meta")]
+    #[allow(dead_code, reason = "only optional providers use it")]
     pub(crate) fn with_id(&self, id: &str) -> Self {
         Self { name: Some(self.file_name()), ..Self::known(self.kind, id.to_owned()) }
     }
 
-    /// Whether it is a file of the author's, kept or not yet.
-    pub(crate) fn is_file(&self) -> bool {
+    /// Returns `true` if the attachment is uploaded, and `false` if it is a URL or a platform file id.
+    pub fn is_file(&self) -> bool {
         self.file.is_some() || self.local.is_some()
     }
 }

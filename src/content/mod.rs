@@ -17,6 +17,7 @@
 //! file into a link. If there is no fallback, the call returns a [`ContentError`] that names the
 //! platform, content kind and limit.
 
+mod addressing;
 mod bound;
 pub(crate) mod characters;
 mod enclosed;
@@ -48,17 +49,13 @@ pub use kind::Kind;
 pub use markup::placeholders;
 pub use media::{Media, MediaKind, Source, StoredFile};
 pub(crate) use part::Part;
-#[cfg(any(feature = "discord", feature = "email", feature = "meta"))]
-pub(crate) use platform::MEDIA;
 pub use platform::{Platform, Support};
 pub use received::{Choice, File, Received};
-#[cfg(any(feature = "discord", feature = "meta", feature = "telegram"))]
-pub(crate) use rules::Rules;
+pub use rules::Rules;
 pub use run::Run;
 pub use said::{
     Button, Change, Contact, Content, ID_BYTES_MAX, List, Location, Native, Row, Section, Template,
 };
-#[cfg(any(feature = "discord", feature = "telegram"))]
-pub(crate) use url::has_qualified_host;
+pub use url::has_qualified_host;
 pub(crate) use words::{Word, folded, matching_titles, word};
 pub use words::{is_same_word, simplified};

@@ -69,10 +69,6 @@ pub struct Platform {
     pub(crate) typing_interval: Duration,
 }
 
-/// What comes as a file.
-pub(crate) const MEDIA: [Kind; 6] =
-    [Kind::Photo, Kind::Video, Kind::Audio, Kind::Voice, Kind::Document, Kind::Sticker];
-
 /// Choices that can be numbered in a text: more than anybody reads.
 const NUMBERED_MAX: usize = 100;
 
@@ -110,7 +106,7 @@ impl Platform {
         let (buttons, rows) = ((NUMBERED_MAX, None), (NUMBERED_MAX, None));
         let (links, program) = (NUMBERED_MAX, true);
         Self { native, buttons, rows, links, program, ..Self::text_only(name) }
-            .files(&MEDIA, u64::MAX)
+            .files(&Kind::MEDIA, u64::MAX)
     }
 
     /// Returns the platform's name, as used in errors and by
@@ -124,13 +120,14 @@ impl Platform {
         self.rules.in_chat(&chat.chat).unwrap_or(self)
     }
 
-    #[cfg(any(feature = "discord", feature = "meta", feature = "telegram"))]
-    pub(crate) fn rules(self, rules: &'static dyn Rules) -> Self {
+    /// Sets the [`Rules`] that the other limits cannot express.
+    #[must_use]
+    pub fn rules(self, rules: &'static dyn Rules) -> Self {
         Self { rules, ..self }
     }
 
     /// Removes the support for buttons, links, lists, locations and contacts.
-    #[cfg(feature = "meta")]
+    #[allow(dead_code, reason = "only optional providers use it")]
     pub(crate) fn without_interactive_content(mut self) -> Self {
         let removed = [Kind::Buttons, Kind::Links, Kind::List, Kind::Location, Kind::Contact];
         self.native.retain(|kind| !removed.contains(kind));

@@ -1,6 +1,6 @@
 //! A platform's content rules that a count or a length cannot express.
 //!
-//! A built-in provider implements [`Rules`] from its platform's documentation. The rules only
+//! A provider implements [`Rules`] from its platform's documentation. The rules only
 //! decide what the platform accepts. [`fit`](fn@super::fit) chooses the fallback.
 
 use std::fmt::Debug;
@@ -12,8 +12,27 @@ use super::platform::Platform;
 use super::run::Run;
 use super::said::{Button, List, Template};
 
-/// The rules of one platform. Each method accepts everything by default.
-pub(crate) trait Rules: Debug + Send + Sync + RefUnwindSafe {
+/// The content rules of a platform that a count or a length cannot express. Each method accepts
+/// everything by default.
+///
+/// If a rule rejects a part of a message, the bot uses a fallback, such as a numbered list instead
+/// of buttons. Without a fallback, the call that sends the message fails.
+///
+/// ```
+/// use botmesh::content::{Platform, Rules};
+///
+/// #[derive(Debug)]
+/// struct HttpsOnly;
+///
+/// impl Rules for HttpsOnly {
+///     fn accepts_link_button(&self, url: &str) -> bool {
+///         url.starts_with("https://")
+///     }
+/// }
+///
+/// let platform = Platform::text_only("Acme").links(5).rules(&HttpsOnly);
+/// ```
+pub trait Rules: Debug + Send + Sync + RefUnwindSafe {
     /// Returns the platform's description for `chat`, if that chat supports less than others.
     fn in_chat(&self, _chat: &str) -> Option<&'static Platform> {
         None

@@ -30,8 +30,7 @@ pub(super) fn host(url: &str) -> Result<&str, &'static str> {
 }
 
 /// Returns `true` if `url` is valid and its host is not a bare name such as `localhost`.
-#[cfg(any(feature = "discord", feature = "telegram"))]
-pub(crate) fn has_qualified_host(url: &str) -> bool {
+pub fn has_qualified_host(url: &str) -> bool {
     host(url).is_ok_and(|host| host.trim_end_matches('.').contains(['.', ':']))
 }
 

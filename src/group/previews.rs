@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::types::Prefix;
+use crate::types::{Prefix, append_text};
 use crate::watch;
 
 /// A running stream repeats its preview more often than this.
@@ -32,6 +32,8 @@ const BATCH_BYTES: usize = 1 << 20;
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The shortest time between two batches of a feed, so that updates share a message under load.
 const BATCH_INTERVAL: Duration = Duration::from_millis(5);
+/// The shortest time between two warnings about one receiver.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The state of a stream. Sent between processes, so variants may only be appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -155,12 +157,14 @@ impl Table {
         self.version += 1;
         let (version, mut since) = (self.version, self.version);
         if let Some(mut old) = known.and_then(|(version, _)| self.take(&key, version)) {
-            if update.base.take().is_some() {
-                old.latest.text.push_str(&update.text);
+            let added = match update.base.take() {
+                Some(_) => Some(update.text.as_str()),
+                None if old.latest.fence != update.fence => None,
+                None => update.text.strip_prefix(old.latest.text.as_str()),
+            };
+            if let Some(added) = added {
+                append_text(&mut old.latest.text, added);
                 (update.text, since) = (old.latest.text, old.since);
-            } else if old.latest.fence == update.fence && update.text.starts_with(&old.latest.text)
-            {
-                since = old.since;
             }
         }
         self.bytes += update.bytes();
@@ -325,6 +329,25 @@ impl Feed {
         for since in missing.iter().filter_map(|at| self.last_batch.get(*at)) {
             self.position.texts.remove(since);
         }
+    }
+}
+
+/// Counts the failed attempts to send previews to one process, to limit the warnings about them.
+#[derive(Debug, Default)]
+pub(crate) struct Failures {
+    warned_at: Option<Instant>,
+    unreported: u64,
+}
+
+impl Failures {
+    /// Counts a failure. If a warning is due, returns the number of failures since the last one.
+    pub(crate) fn count(&mut self) -> Option<u64> {
+        self.unreported += 1;
+        if self.warned_at.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
+            return None;
+        }
+        self.warned_at = Some(Instant::now());
+        Some(std::mem::take(&mut self.unreported))
     }
 }
 

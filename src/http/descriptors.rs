@@ -48,14 +48,16 @@ pub fn limit() -> usize {
 }
 
 /// Raises the soft file descriptor limit to the hard limit, then logs and returns the new limit.
+/// On macOS, it raises the limit to at most 10,240.
 ///
 /// # Errors
 ///
 /// Returns [`TooFew`] if the limit is too low to run a node.
 pub fn raise() -> Result<usize, TooFew> {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    if current != maximum
-        && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
+    let before = getrlimit(Resource::Nofile);
+    let target = crate::platform::current().descriptor_target(before);
+    if before.current != target
+        && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: target, ..before })
     {
         tracing::warn!(
             %error,

@@ -11,6 +11,7 @@
 
 use std::convert::Infallible;
 use std::io;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +35,7 @@ use super::connection_slots::{
 };
 use super::error::ApiError;
 use super::seldom::Seldom;
+use crate::platform;
 use crate::tls::Tls;
 use crate::tls::accept::{Channel, accept as accept_tls};
 use crate::tls::stream::Stream;
@@ -177,13 +179,14 @@ async fn accept(
                 let _ = stream.set_nodelay(true);
                 // A client that is gone without a word, or reads nothing, holds its place and what was
                 // written for it. By itself the kernel waits a quarter of an hour, or for ever.
-                let unread_ms = u32::try_from(limits.head_time_max.as_millis()).unwrap_or(0);
-                let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, unread_ms);
+                platform::current().set_user_timeout(stream.as_fd(), limits.head_time_max);
                 return Ok(stream);
             }
             Err(error) => match error.kind() {
                 // The peer went between its knock and our accept.
                 io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset => {}
+                // macOS can accept such a connection without an address, which tokio rejects.
+                io::ErrorKind::InvalidInput if error.raw_os_error().is_none() => {}
                 io::ErrorKind::InvalidInput => return Err(error),
                 _ => {
                     if let Some(times) = trouble.happened() {

@@ -1,28 +1,48 @@
-//! HTTP to the other side of a provider, told apart by what is known afterwards.
+//! An HTTP client for a platform's API (feature `tls`).
 //!
-//! A send that did not leave can be made again; of one that left and was not answered nobody knows
-//! whether it arrived (guarantee G3). A client that answers both with "error" makes one of them twice or
-//! the other never. Errors hold no address: some providers put the token there. Redirects are not
-//! followed: a success counts only where the API itself gave it.
+//! The bot may retry a send that never left, but a send without a response may have arrived
+//! (guarantee G3). This client keeps the two cases apart, and its errors convert to the matching
+//! [`SendError`] with `?`. It never retries and follows no redirects. Its errors contain no URL,
+//! because some platforms put the token there.
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use botmesh::provider::api_client::{ApiClient, Method};
+//! use botmesh::provider::{SendError, SentId};
+//!
+//! async fn post(client: &ApiClient, text: &str) -> Result<SentId, SendError> {
+//!     let (url, body) = ("https://acme.example/messages", serde_json::json!({ "text": text }));
+//!     let response = client.call(Method::POST, url, &[], &body, Duration::from_secs(30)).await?;
+//!     match response.json()["id"].as_str() {
+//!         Some(id) => Ok(SentId(id.to_owned())),
+//!         None => Err(response.unexpected().into()),
+//!     }
+//! }
+//! ```
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, LOCATION, USER_AGENT};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, USER_AGENT};
 use hyper::http::request;
-use hyper::{Method, Request, Uri};
+use hyper::{Request, Uri};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 
-use super::form::Payload;
 use super::reach::Names;
 use super::{FileError, SendError};
+
+pub use hyper::Method;
+
+pub use super::form::{Form, Payload};
 
 /// The longest answer read.
 const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -33,49 +53,54 @@ const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// The longest wait that another side's `Retry-After` is believed.
 const RETRY_MAX: Duration = Duration::from_secs(3_600);
 
-/// A client. Cheap to clone; clones share their connections.
+/// An HTTP and HTTPS client. Clones share their connections.
 #[derive(Clone, Debug)]
-pub(crate) struct ApiClient {
+pub struct ApiClient {
     client: Client<HttpsConnector<HttpConnector<Names>>, Full<Bytes>>,
 }
 
-/// What came back.
+/// A complete response, with any status.
 #[derive(Debug)]
-pub(crate) struct ApiResponse {
-    pub(crate) status: u16,
-    pub(crate) headers: HeaderMap,
-    pub(crate) body: Bytes,
+#[non_exhaustive]
+pub struct ApiResponse {
+    /// The HTTP status code.
+    pub status: u16,
+    /// The response headers.
+    pub headers: HeaderMap,
+    /// The response body.
+    pub body: Bytes,
 }
 
-/// Why nothing did.
+/// The reason why a request got no response.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum OutwardError {
-    /// It did not leave.
+pub enum RequestError {
+    /// The request was not sent. Converts to [`SendError::Transport`].
     #[error("not sent: {0}")]
     NotSent(String),
-    /// It may have arrived.
+    /// The request may have arrived. Converts to [`SendError::OutcomeUnknown`].
     #[error("no response: {0}")]
-    NoAnswer(String),
+    NoResponse(String),
 }
 
-impl From<OutwardError> for SendError {
-    fn from(error: OutwardError) -> Self {
+impl From<RequestError> for SendError {
+    fn from(error: RequestError) -> Self {
         match error {
-            OutwardError::NotSent(why) => Self::Transport { why },
-            OutwardError::NoAnswer(why) => Self::OutcomeUnknown { why },
+            RequestError::NotSent(why) => Self::Transport { why },
+            RequestError::NoResponse(why) => Self::OutcomeUnknown { why },
         }
     }
 }
 
-/// An answer that is not the API's own: whatever stands between gave it, or the address is another's.
+/// A response that the API does not define, such as a proxy's error page. See
+/// [`ApiResponse::unexpected`].
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{why}")]
-pub(crate) struct Foreign {
+pub struct UnexpectedResponse {
     why: String,
     sent: Sent,
 }
 
-/// What a [`Foreign`] answer says of the call.
+/// Whether the request behind an [`UnexpectedResponse`] reached the API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Sent {
     /// It was not passed on.
@@ -86,15 +111,16 @@ enum Sent {
     Maybe,
 }
 
-impl Foreign {
-    /// The API's own status, and not what belongs to it.
-    pub(crate) fn odd(why: &str) -> Self {
+impl UnexpectedResponse {
+    /// Creates an error for a successful response that lacks a required field. It converts to
+    /// [`SendError::OutcomeUnknown`].
+    pub fn new(why: &str) -> Self {
         Self { why: why.to_owned(), sent: Sent::Maybe }
     }
 }
 
-impl From<Foreign> for SendError {
-    fn from(Foreign { why, sent }: Foreign) -> Self {
+impl From<UnexpectedResponse> for SendError {
+    fn from(UnexpectedResponse { why, sent }: UnexpectedResponse) -> Self {
         match sent {
             Sent::No => Self::Transport { why },
             Sent::Never => Self::Misconfigured { why },
@@ -104,17 +130,23 @@ impl From<Foreign> for SendError {
 }
 
 impl ApiResponse {
-    /// Removes a token from an error response, which ends up in the log. Meta quotes a malformed token.
-    pub(crate) fn redact(&mut self, token: &str) {
+    /// Removes `token` from the body of an error response, so that the body can be logged.
+    /// [`ApiClient::call`] already does this for the token in an `Authorization` header.
+    pub fn redact(&mut self, token: &str) {
         // Anything shorter, or with a space, is more likely an ordinary phrase.
         if self.status >= 400 && token.len() >= 8 && !token.contains(' ') {
             self.body = String::from_utf8_lossy(&self.body).replace(token, "[redacted]").into();
         }
     }
 
-    /// What this is, where it is not what the API answers. A success that does not name what was done
-    /// is none.
-    pub(crate) fn foreign(&self) -> Foreign {
+    /// Returns the error for a response that is neither a success nor an error of the API.
+    ///
+    /// | response | converts to |
+    /// |---|---|
+    /// | a redirect, or 2xx with an HTML page | [`SendError::Misconfigured`] |
+    /// | any other 2xx, or 5xx | [`SendError::OutcomeUnknown`] |
+    /// | 4xx | [`SendError::Transport`] |
+    pub fn unexpected(&self) -> UnexpectedResponse {
         let status = self.status;
         let way_out = "allow the bot to reach the API directly, or change base_url";
         let (sent, why) = match status {
@@ -134,41 +166,54 @@ impl ApiResponse {
             }
             _ => (Sent::No, format!("status {status} without a valid API response")),
         };
-        Foreign { why, sent }
+        UnexpectedResponse { why, sent }
     }
 
     /// The host that a redirect names, and no more of it: there may be a secret in the rest.
     pub(crate) fn points_to(&self) -> String {
-        let location = self.headers.get(LOCATION).and_then(|value| value.to_str().ok());
+        let location = self.header("location");
         let host = location.and_then(|to| to.parse::<Uri>().ok()?.host().map(str::to_owned));
         host.unwrap_or_else(|| "another path".to_owned())
     }
 
     fn is_page(&self) -> bool {
-        let kind = self.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let kind = self.header("content-type");
         let first = self.body.iter().find(|byte| !byte.is_ascii_whitespace());
         kind.is_some_and(|kind| kind.starts_with("text/html")) || first == Some(&b'<')
     }
 
-    /// The body, where it is JSON.
-    pub(crate) fn json(&self) -> Value {
+    /// Returns a header's value, or `None` if it is missing or is not ASCII text.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
+    }
+
+    /// Parses the body as JSON. Returns `Value::Null` if it is not JSON.
+    pub fn json(&self) -> Value {
         super::json::read(&self.body).unwrap_or(Value::Null)
     }
 
-    /// What `Retry-After` says in seconds.
-    pub(crate) fn retry_after(&self) -> Option<Duration> {
-        let seconds = self.headers.get("retry-after")?.to_str().ok()?.trim().parse().ok()?;
+    /// Returns the delay in a `Retry-After` header that counts seconds, limited to one hour.
+    pub fn retry_after(&self) -> Option<Duration> {
+        let seconds = self.header("retry-after")?.trim().parse().ok()?;
         Some(Duration::from_secs(seconds).min(RETRY_MAX))
     }
 }
 
+impl Default for ApiClient {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl ApiClient {
-    pub(crate) fn new() -> Self {
+    /// Creates a client that trusts the public certificate authorities.
+    pub fn new() -> Self {
         Self::trusting(&[])
     }
 
-    /// One that believes certificates of these authorities (DER), too.
-    pub(crate) fn trusting(roots: &[Vec<u8>]) -> Self {
+    /// Creates a client that also trusts the CA certificates in `roots`, which are DER-encoded.
+    /// Invalid certificates are ignored.
+    pub fn trusting(roots: &[Vec<u8>]) -> Self {
         Self::with(roots, Names { public: false })
     }
 
@@ -203,36 +248,31 @@ impl ApiClient {
         Self { client }
     }
 
-    /// Makes one call, and waits no longer than `patience` for the whole of its answer.
-    pub(crate) async fn call(
+    /// Sends one request and reads its response, which can have up to 16 MiB.
+    ///
+    /// `body` is a `&serde_json::Value`, a [`Form`] or another [`Payload`], and determines the
+    /// `Content-Type` header.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no complete response arrives within `timeout`. An error status is not a failure.
+    pub async fn call(
         &self,
         method: Method,
         url: &str,
         headers: &[(&str, &str)],
         body: impl Into<Payload<'_>>,
-        patience: Duration,
-    ) -> Result<ApiResponse, OutwardError> {
+        timeout: Duration,
+    ) -> Result<ApiResponse, RequestError> {
         let mut request = with_headers(Request::builder().method(method).uri(url), headers);
-        let bytes = match body.into() {
-            Payload::Json(value) => {
-                request = request.header(CONTENT_TYPE, "application/json");
-                Bytes::from(value.to_string())
-            }
-            Payload::Form(form) => {
-                let (kind, bytes) = form.finish();
-                request = request.header(CONTENT_TYPE, kind);
-                bytes
-            }
-            Payload::Made(bytes) => {
-                request = request.header(CONTENT_TYPE, "application/json");
-                Bytes::from(bytes)
-            }
-            Payload::Nothing => Bytes::new(),
-        };
+        let (content_type, bytes) = body.into().encode();
+        if let Some(content_type) = content_type {
+            request = request.header(CONTENT_TYPE, content_type);
+        }
         let request = request
             .body(Full::new(bytes))
-            .map_err(|_| OutwardError::NotSent("the address or token is malformed".to_owned()))?;
-        match tokio::time::timeout(patience, self.exchange(request)).await {
+            .map_err(|_| RequestError::NotSent("the address or token is malformed".to_owned()))?;
+        match tokio::time::timeout(timeout, self.exchange(request)).await {
             Ok(answer) => answer.map(|mut answer| {
                 let credentials =
                     headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("authorization"));
@@ -241,12 +281,19 @@ impl ApiClient {
                     .for_each(|(_, token)| answer.redact(token));
                 answer
             }),
-            Err(_elapsed) => Err(OutwardError::NoAnswer(format!("timed out after {patience:?}"))),
+            Err(_elapsed) => Err(RequestError::NoResponse(format!("timed out after {timeout:?}"))),
         }
     }
 
-    /// Loads a file that has at most so many bytes.
-    pub(crate) async fn load(
+    /// Downloads a file of at most `bytes_max` bytes, for
+    /// [`Provider::load_file`](super::Provider::load_file).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::TooLarge`] for a larger file, and [`FileError::Gone`] for status 404 or
+    /// 410 or an invalid URL. Returns [`FileError::Unavailable`] for any other status except 200,
+    /// a network error, or a download that takes more than 2 minutes.
+    pub async fn load(
         &self,
         url: &str,
         headers: &[(&str, &str)],
@@ -286,19 +333,26 @@ impl ApiClient {
         }
     }
 
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<ApiResponse, OutwardError> {
+    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<ApiResponse, RequestError> {
         let response = self.client.request(request).await.map_err(|error| {
             let why = reason(&error);
             match error.is_connect() {
-                true => OutwardError::NotSent(why),
-                false => OutwardError::NoAnswer(why),
+                true => RequestError::NotSent(why),
+                false => RequestError::NoResponse(why),
             }
         })?;
         let (head, body) = response.into_parts();
         let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| OutwardError::NoAnswer(error.to_string()))?.to_bytes();
+        let body = body.map_err(|error| RequestError::NoResponse(error.to_string()))?.to_bytes();
         Ok(ApiResponse { status: head.status.as_u16(), headers: head.headers, body })
     }
+}
+
+/// Percent-encodes `text` for use as one segment of a URL's path or one value of its query.
+pub fn encode(text: &str) -> String {
+    const RESERVED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, RESERVED).to_string()
 }
 
 /// With these headers, and with the program's name: some servers answer nobody who has none.
@@ -337,7 +391,7 @@ mod tests {
             map.insert(*name, HeaderValue::from_static(value));
         }
         ApiResponse { status, headers: map, body: Bytes::from_static(body.as_bytes()) }
-            .foreign()
+            .unexpected()
             .into()
     }
 

@@ -129,7 +129,6 @@ impl Batch {
     }
 
     /// As [`Batch::take`], for a transport whose other side remembers where it stands.
-    #[cfg(feature = "whatsapp-web")]
     pub(crate) async fn take_in(mut self, provider: &str, link: &Link) -> Result<(), DeliverError> {
         let moved = self.move_chats(link).await?;
         let messages = std::mem::take(&mut self.messages);

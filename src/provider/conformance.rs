@@ -1,5 +1,7 @@
 //! Conformance tests that you can run against a custom provider.
 //!
+//! [`provider`] checks how it receives messages, and [`content`](fn@content) how it sends and edits them.
+//!
 //! ```
 //! # use botmesh::provider::{WebhookRequest, conformance};
 //! # use botmesh::provider::webhook::WebhookProvider;
@@ -19,7 +21,9 @@
 //!
 //! Like other test assertions, they panic with a description of the failed check.
 
-use std::collections::HashMap;
+mod content;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,13 +36,15 @@ use super::{Closed, DeliverError, Delivered, Provider, Webhook, WebhookRequest, 
 use crate::store::{MemoryStore, RekeyError, Taken};
 use crate::types::{ChatKey, Message, Prefix};
 
+pub use content::content;
+
 /// How long a provider may take to do what it is asked.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// An inbox that notes what it is given, or has no room.
 struct Probe {
     full: bool,
-    kept: Mutex<HashMap<String, Vec<u8>>>,
+    kept: Mutex<BTreeMap<String, Vec<u8>>>,
     taken: Mutex<Vec<Message>>,
     connected: watch::Sender<bool>,
 }
@@ -96,6 +102,25 @@ impl Inbox for Probe {
         Ok(self.kept.lock().get(name).cloned())
     }
 
+    async fn change(
+        &self,
+        _: &str,
+        rows: Vec<(String, Option<Vec<u8>>)>,
+    ) -> Result<(), DeliverError> {
+        let mut kept = self.kept.lock();
+        for (name, value) in rows {
+            match value {
+                Some(value) => kept.insert(name, value),
+                None => kept.remove(&name),
+            };
+        }
+        Ok(())
+    }
+
+    async fn all_kept(&self, _: &str) -> Result<Vec<(String, Vec<u8>)>, DeliverError> {
+        Ok(self.kept.lock().clone().into_iter().collect())
+    }
+
     async fn rekey(&self, _: &ChatKey, _: &ChatKey, _: Taken) -> Result<(), RekeyError> {
         Ok(())
     }
@@ -107,7 +132,9 @@ impl Inbox for Probe {
     }
 }
 
-/// Runs all conformance checks on a provider and its webhook. Each sample is a valid request,
+/// Checks how a provider starts and stops, and how its webhook receives messages.
+///
+/// Each sample is a valid request,
 /// paired with the ids of the messages that it contains, in order.
 ///
 /// # Panics

@@ -19,10 +19,15 @@ pub struct WebhookRequest {
 }
 
 impl WebhookRequest {
+    /// Returns the value of the first header with this name, ignoring case.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        let header = self.headers.iter().find(|header| header.0.eq_ignore_ascii_case(name));
+        header.map(|(_, value)| value.as_str())
+    }
+
     /// The token of the `Authorization: Bearer` header.
     pub(crate) fn bearer(&self) -> Option<&str> {
-        let header = self.headers.iter().find(|(name, _)| name == "authorization");
-        header.and_then(|(_, value)| bearer(value))
+        self.header("authorization").and_then(bearer)
     }
 }
 

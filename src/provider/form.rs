@@ -1,21 +1,57 @@
-//! A form with a file in it, as HTTP has it (`multipart/form-data`, RFC 7578).
+//! Request bodies, including forms with files (`multipart/form-data`, RFC 7578).
 
 use std::fmt::Write;
 
 use bytes::Bytes;
 use serde_json::Value;
 
+use super::api_client::encode;
 use crate::content::Media;
 use crate::env;
 
-/// What a request carries.
-#[derive(Debug)]
-pub(crate) enum Payload<'a> {
+/// The body of a request.
+#[non_exhaustive]
+pub enum Payload<'a> {
+    /// No body.
     Nothing,
+    /// A JSON value.
     Json(&'a Value),
-    /// JSON as it was made, to the byte: somebody signed it.
-    Made(Vec<u8>),
+    /// Names and values, sent as `application/x-www-form-urlencoded`.
+    UrlEncoded(&'a [(&'a str, &'a str)]),
+    /// A multipart form.
     Form(Form),
+    /// Bytes that are sent unchanged, such as a file or signed JSON.
+    Raw {
+        /// The value of the `Content-Type` header.
+        content_type: &'a str,
+        /// The body.
+        bytes: Bytes,
+    },
+}
+
+impl Payload<'_> {
+    /// Returns the content type and the body.
+    pub(super) fn encode(self) -> (Option<String>, Bytes) {
+        let (content_type, bytes) = match self {
+            Self::Nothing => return (None, Bytes::new()),
+            Self::Json(value) => ("application/json".to_owned(), value.to_string().into()),
+            Self::UrlEncoded(pairs) => {
+                let pair = |(name, value): &(&str, &str)| encode(name) + "=" + &encode(value);
+                let body = pairs.iter().map(pair).collect::<Vec<_>>().join("&");
+                ("application/x-www-form-urlencoded".to_owned(), body.into())
+            }
+            Self::Form(form) => form.finish(),
+            Self::Raw { content_type, bytes } => (content_type.to_owned(), bytes),
+        };
+        (Some(content_type), bytes)
+    }
+}
+
+/// Omits the body, which can contain a token.
+impl std::fmt::Debug for Payload<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Payload").finish_non_exhaustive()
+    }
 }
 
 impl<'a> From<Option<&'a Value>> for Payload<'a> {
@@ -30,20 +66,14 @@ impl<'a> From<&'a Value> for Payload<'a> {
     }
 }
 
-impl From<Vec<u8>> for Payload<'_> {
-    fn from(made: Vec<u8>) -> Self {
-        Self::Made(made)
-    }
-}
-
 impl From<Form> for Payload<'_> {
     fn from(form: Form) -> Self {
         Self::Form(form)
     }
 }
 
-/// A form that is being filled in.
-pub(crate) struct Form {
+/// A `multipart/form-data` body with text fields and files.
+pub struct Form {
     boundary: String,
     body: Vec<u8>,
 }
@@ -59,8 +89,15 @@ fn quoted(name: &str) -> String {
     name.replace('"', "%22").replace('\r', "%0D").replace('\n', "%0A")
 }
 
+impl Default for Form {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Form {
-    pub(crate) fn new() -> Self {
+    /// Creates an empty form.
+    pub fn new() -> Self {
         Self { boundary: env::uuid().simple().to_string(), body: Vec::new() }
     }
 
@@ -74,13 +111,14 @@ impl Form {
         self.body.extend_from_slice(b"\r\n");
     }
 
-    pub(crate) fn text(mut self, name: &str, text: &str) -> Self {
+    /// Adds a text field.
+    #[must_use]
+    pub fn text(mut self, name: &str, text: &str) -> Self {
         self.part(&format!("name=\"{}\"", quoted(name)), text.as_bytes());
         self
     }
 
     /// Each field of an object: texts as they are, the rest as JSON.
-    #[cfg(feature = "telegram")]
     pub(crate) fn fields(mut self, object: &Value) -> Self {
         for (name, value) in object.as_object().into_iter().flatten() {
             self = match value {
@@ -91,8 +129,9 @@ impl Form {
         self
     }
 
-    /// The file of a medium.
-    pub(crate) fn file(self, name: &str, media: &Media, bytes: &[u8]) -> Self {
+    /// Adds `bytes` as a file, with the file name and MIME type of `media`.
+    #[must_use]
+    pub fn file(self, name: &str, media: &Media, bytes: &[u8]) -> Self {
         self.file_as(name, media, media.mime(), bytes)
     }
 
@@ -106,7 +145,7 @@ impl Form {
     }
 
     /// Its content type, and all of it.
-    pub(crate) fn finish(mut self) -> (String, Bytes) {
+    fn finish(mut self) -> (String, Bytes) {
         self.body.extend_from_slice(format!("--{}--\r\n", self.boundary).as_bytes());
         (format!("multipart/form-data; boundary={}", self.boundary), self.body.into())
     }

@@ -1,16 +1,25 @@
-//! Marked texts in the form that each platform reads.
+//! Converts formatted text to a platform's markup.
 //!
-//! What is in a run was text when it was said, and is text here: every sign that would be a mark is kept
-//! from being one (guarantee O4).
+//! Text that users wrote stays text: these functions escape or replace every character in a
+//! [`Run`] that the platform would interpret, unless the run is marked `by_hand`
+//! (guarantee O4). For another markup language, iterate over [`Content::as_runs`] and use
+//! [`escape_html`], [`without_marks`] and [`enclosed`].
+//!
+//! ```
+//! use botmesh::markup;
+//! use botmesh::provider::format;
+//!
+//! let content = markup!("**Hello**, {}", "<Ann>");
+//! assert_eq!(format::for_html(&content).unwrap(), "<strong>Hello</strong>, &lt;Ann&gt;");
+//! assert_eq!(format::for_whatsapp(&content), "*Hello*, <Ann>");
+//! ```
 
-#[cfg(any(feature = "discord", feature = "meta", feature = "whatsapp-web"))]
-mod markdown;
+pub(super) mod markdown;
 
 use crate::content::{Content, Run};
 
-/// Returns a message's text for Discord.
-#[cfg(feature = "discord")]
-pub(crate) fn for_discord(content: &Content) -> String {
+/// Returns a message's text in Discord's Markdown.
+pub fn for_discord(content: &Content) -> String {
     match content.is_markdown() {
         true => discord(&markdown::discord(&content.runs, has_embed(content))),
         false => discord(&content.as_runs()),
@@ -18,35 +27,36 @@ pub(crate) fn for_discord(content: &Content) -> String {
 }
 
 /// Returns `true` if a message on Discord embeds an image. Suppressing its link previews would hide the image too.
-#[cfg(feature = "discord")]
 pub(crate) fn has_embed(content: &Content) -> bool {
     content.media.as_ref().is_some_and(|media| media.url.is_some())
 }
 
-/// Returns a message's text for WhatsApp.
-#[cfg(any(feature = "meta", feature = "whatsapp-web"))]
-pub(crate) fn for_whatsapp(content: &Content) -> String {
+/// Returns a message's text in WhatsApp's markup: `*bold*`, `_italic_` and `~strikethrough~`.
+pub fn for_whatsapp(content: &Content) -> String {
     match content.is_markdown() {
         true => whatsapp(&markdown::whatsapp(&content.runs)),
         false => whatsapp(&content.as_runs()),
     }
 }
 
+/// Returns a message's text as an HTML fragment, or `None` if it has no formatting.
+pub fn for_html(content: &Content) -> Option<String> {
+    let is_formatted = content.runs.iter().any(|run| !run.is_plain());
+    content.to_html().or_else(|| is_formatted.then(|| html(&content.runs)))
+}
+
 /// Returns a message's text as an HTML document, or `None` if it has no formatting.
-#[cfg(feature = "email")]
 pub(crate) fn for_email(content: &Content) -> Option<String> {
-    match content.to_html() {
-        Some(body) => {
-            let body =
-                body.replace("<table>", r#"<table border="1" cellpadding="4" cellspacing="0">"#);
-            Some(format!("<!doctype html><html><body>{body}</body></html>"))
-        }
-        None => content.runs.iter().any(|run| !run.is_plain()).then(|| html(&content.runs)),
-    }
+    let body = for_html(content)?;
+    let body = if content.markdown_source().is_some() {
+        body.replace("<table>", r#"<table border="1" cellpadding="4" cellspacing="0">"#)
+    } else {
+        format!("<p>{body}</p>")
+    };
+    Some(format!("<!doctype html><html><body>{body}</body></html>"))
 }
 
 /// For Discord: its Markdown. A text goes out as its author wrote it, Markdown and all.
-#[cfg(feature = "discord")]
 fn discord(runs: &[Run]) -> String {
     let mut text = String::new();
     for run in runs {
@@ -61,7 +71,6 @@ fn discord(runs: &[Run]) -> String {
     text
 }
 
-#[cfg(feature = "discord")]
 fn discord_run(run: &Run) -> String {
     let words = run.text.split_inclusive(char::is_whitespace);
     let text = match &run.link {
@@ -82,7 +91,6 @@ fn discord_run(run: &Run) -> String {
 }
 
 /// Formats code. Only the backticks that could end it are replaced.
-#[cfg(feature = "discord")]
 fn discord_code(code: &str) -> String {
     let code = code.replace("``", "\u{2cb}\u{2cb}");
     if code.contains('\n') {
@@ -93,7 +101,6 @@ fn discord_code(code: &str) -> String {
 }
 
 /// Replaces the characters that would end a link's text, or start a mention or a spoiler in it.
-#[cfg(feature = "discord")]
 fn discord_label(text: &str) -> String {
     let similar = |character| match character {
         '[' => '\u{ff3b}',
@@ -109,7 +116,6 @@ fn discord_label(text: &str) -> String {
 }
 
 /// Percent-encodes the characters that would end a link. Discord accepts pairs of parentheses that are not nested.
-#[cfg(feature = "discord")]
 fn discord_url(url: &str) -> String {
     use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
     const UNSAFE: &AsciiSet = &CONTROLS.add(b' ').add(b'<').add(b'>').add(b'\\');
@@ -121,7 +127,6 @@ fn discord_url(url: &str) -> String {
 
 /// For WhatsApp: its own marks, which count at the edge of a word only, and of which none can be escaped. So
 /// there a sign that looks the same stands for them.
-#[cfg(any(feature = "meta", feature = "whatsapp-web"))]
 fn whatsapp(runs: &[Run]) -> String {
     let mut text = String::new();
     for same in runs.chunk_by(|a, b| a.link == b.link) {
@@ -133,7 +138,6 @@ fn whatsapp(runs: &[Run]) -> String {
     text
 }
 
-#[cfg(any(feature = "meta", feature = "whatsapp-web"))]
 fn whatsapp_run(run: &Run) -> String {
     if run.code && run.text.contains('\n') {
         return format!("```{}```", run.text.replace('`', "\u{2cb}"));
@@ -150,12 +154,10 @@ fn whatsapp_run(run: &Run) -> String {
     run.text.split_inclusive('\n').map(line).collect()
 }
 
-/// For mail: HTML.
-#[cfg(feature = "email")]
 fn html(runs: &[Run]) -> String {
-    let mut html = String::from("<!doctype html><html><body><p>");
+    let mut html = String::new();
     for run in runs {
-        let mut text = html_text(&run.text);
+        let mut text = escape_html(&run.text);
         for (tag, on) in [("code", run.code), ("em", run.italic), ("strong", run.bold)] {
             if on {
                 text = format!("<{tag}>{text}</{tag}>");
@@ -167,15 +169,15 @@ fn html(runs: &[Run]) -> String {
                 format!("<span style=\"white-space:pre-wrap\">{}</span>", text.replace('\n', ""));
         }
         if let Some(url) = &run.link {
-            text = format!("<a href=\"{}\">{text}</a>", html_text(url));
+            text = format!("<a href=\"{}\">{text}</a>", escape_html(url));
         }
         html += &text;
     }
-    html + "</p></body></html>"
+    html
 }
 
-#[cfg(feature = "email")]
-fn html_text(text: &str) -> String {
+/// Escapes `text` for HTML, and converts its line breaks to `<br>`.
+pub fn escape_html(text: &str) -> String {
     let mut html = String::with_capacity(text.len());
     for character in text.chars() {
         match character {
@@ -192,7 +194,6 @@ fn html_text(text: &str) -> String {
 
 /// A word with every sign kept from being a mark. An address stays as it is, or nobody could open it:
 /// Discord reads no marks inside of one.
-#[cfg(feature = "discord")]
 fn escaped_word(word: &str) -> String {
     let begins = ["https://", "http://"].iter().filter_map(|scheme| word.find(scheme)).min();
     let (before, address) = word.split_at(begins.unwrap_or(word.len()));
@@ -209,9 +210,9 @@ fn escaped_word(word: &str) -> String {
     escaped + address
 }
 
-/// Replaces the markup characters at the edges of a word with similar characters.
-#[cfg(any(feature = "discord", feature = "meta", feature = "whatsapp-web"))]
-fn without_marks(word: &str) -> String {
+/// Replaces the markup characters at the edges of a word with similar characters, for a
+/// platform that cannot escape `*`, `_`, `~` and `` ` ``.
+pub fn without_marks(word: &str) -> String {
     let is_inner = |c: Option<char>| c.is_some_and(char::is_alphanumeric);
     let mut before = None;
     let mut characters = word.chars().peekable();
@@ -231,9 +232,9 @@ fn without_marks(word: &str) -> String {
     unmarked
 }
 
-/// A text in marks, which have to touch it: blanks at its ends stay outside.
-#[cfg(any(feature = "discord", feature = "meta", feature = "whatsapp-web"))]
-fn enclosed(text: &str, mark: &str, on: bool) -> String {
+/// Wraps `text` in the delimiter `mark` if `on` is `true`. Leading and trailing whitespace stays
+/// outside, because most platforms ignore a delimiter that does not touch its text.
+pub fn enclosed(text: &str, mark: &str, on: bool) -> String {
     let inner = text.trim();
     if !on || inner.is_empty() {
         return text.to_owned();

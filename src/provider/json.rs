@@ -6,7 +6,6 @@
 use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 
 /// Reads JSON; the fault is of the bytes as they came.
-#[cfg(any(feature = "tls", test))]
 pub(crate) fn read<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, serde_json::Error> {
     serde_json::from_slice(bytes)
         .or_else(|fault| serde_json::from_slice(&mended(bytes).ok_or(fault)?))

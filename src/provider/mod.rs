@@ -10,6 +10,8 @@
 //!
 //! | task | helper |
 //! |---|---|
+//! | call the platform's HTTP API | `api_client` (feature `tls`) |
+//! | convert formatted text to the platform's markup | [`format`](mod@format) |
 //! | verify a request's signature | [`Secret`] |
 //! | deliver several events from one request | [`Batch`] |
 //! | report a reply's delivery status | [`Receipt`] |
@@ -20,9 +22,9 @@
 //!
 //! # Writing a provider
 //!
-//! Implement [`Provider::id`], [`Provider::capabilities`], [`Provider::run`], [`Provider::send`]
-//! and [`Provider::webhook`] for a text-only provider. Add [`Provider::platform`] and
-//! [`Provider::send_content`] to support media and buttons. Follow these rules:
+//! Implement [`Provider::id`] and [`Provider::send`], and receive messages in [`Provider::run`] or
+//! through [`Provider::webhook`]. Add [`Provider::platform`] and [`Provider::send_content`] to
+//! support media and buttons. Follow these rules:
 //!
 //! - Give each message the platform's own id. The bot deduplicates messages by id.
 //! - Acknowledge a message to the platform (respond with 200, or advance the offset) only after
@@ -41,6 +43,19 @@
 //!
 //! The `conformance` module (feature `test-util`) has tests for custom providers.
 
+#![cfg_attr(
+    not(all(
+        feature = "discord",
+        feature = "email",
+        feature = "matrix",
+        feature = "meta",
+        feature = "slack",
+        feature = "telegram",
+        feature = "whatsapp-web"
+    )),
+    allow(dead_code, reason = "each provider uses only a part of the shared code")
+)]
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,14 +66,9 @@ use crate::clock::BootInstant;
 use crate::content::{Content, File, Platform};
 use crate::types::{ChatKey, Fence, Message};
 
-#[cfg(any(feature = "email", feature = "meta"))]
 mod account_pauses;
 #[cfg(feature = "tls")]
-#[cfg_attr(
-    not(all(feature = "discord", feature = "meta", feature = "telegram")),
-    allow(dead_code, reason = "each provider needs a part of it")
-)]
-mod api_client;
+pub mod api_client;
 mod batch;
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;
@@ -66,28 +76,24 @@ pub mod conformance;
 pub mod discord;
 #[cfg(feature = "email")]
 pub mod email;
-#[cfg(any(feature = "discord", feature = "email", feature = "whatsapp-web"))]
+#[cfg(feature = "tls")]
 mod encrypted;
 mod errors;
 mod exchange;
 mod failure;
 #[cfg(feature = "tls")]
-#[cfg_attr(
-    not(all(feature = "discord", feature = "meta", feature = "telegram")),
-    allow(dead_code, reason = "each provider needs a part of it")
-)]
 mod form;
-#[cfg(any(feature = "discord", feature = "email", feature = "meta", feature = "whatsapp-web"))]
-mod format;
+pub mod format;
 mod hook;
 pub(crate) mod json;
 mod lease;
 mod link;
+#[cfg(feature = "matrix")]
+pub mod matrix;
 #[cfg(feature = "meta")]
 pub mod meta;
 mod pace;
 mod preview;
-#[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "only the API client supports TLS"))]
 mod reach;
 mod receipt;
 mod reply;
@@ -95,11 +101,15 @@ mod reply_list;
 #[cfg(feature = "test-util")]
 pub mod scripted;
 mod signature;
+#[cfg(feature = "slack")]
+pub mod slack;
 mod stored_rows;
 #[cfg(feature = "telegram")]
 pub mod telegram;
 pub mod webchat;
 pub mod webhook;
+#[cfg(any(feature = "discord", feature = "slack"))]
+mod websocket;
 #[cfg(feature = "whatsapp-web")]
 pub mod whatsapp_web;
 
@@ -230,8 +240,11 @@ pub trait Provider: Send + Sync + 'static {
     fn id(&self) -> &str;
 
     /// Returns the capabilities that determine how the bot runs this provider and delivers its
-    /// replies. The value must not change.
-    fn capabilities(&self) -> Capabilities;
+    /// replies. The value must not change. By default, every replica runs the provider, and replies
+    /// are sent with [`Provider::send`].
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { sends: true, ..Capabilities::default() }
+    }
 
     /// Validates the provider's settings, for example that its secrets are not empty. An error
     /// states the problem and the fix, and makes [`BotBuilder::build`](crate::BotBuilder::build)
@@ -243,8 +256,11 @@ pub trait Provider: Send + Sync + 'static {
     /// Receives messages and passes them to `link` until [`Link::closing`] resolves, then returns
     /// [`Closed::Asked`].
     ///
-    /// A provider that receives only through [`Provider::webhook`] just waits for `link.closing()`.
-    async fn run(&self, link: Link) -> Result<Closed, ProviderError>;
+    /// The default only waits, which suits a provider that receives through [`Provider::webhook`].
+    async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
+        link.closing().await;
+        Ok(Closed::Asked)
+    }
 
     /// Sends one reply as text and returns the platform's id for it.
     ///
@@ -401,8 +417,10 @@ pub trait Provider: Send + Sync + 'static {
     }
 
     /// Returns the handler for requests to `/webhooks/{id}` on the public listener, or `None` if
-    /// the provider has no webhook.
-    fn webhook(&self) -> Option<Arc<dyn Webhook>>;
+    /// the provider has no webhook. Defaults to `None`.
+    fn webhook(&self) -> Option<Arc<dyn Webhook>> {
+        None
+    }
 }
 
 #[async_trait]

@@ -52,10 +52,20 @@ impl Body {
     /// Decodes a stored body. If the entry has an unknown format, its raw contents are used as the
     /// text, so that the reply is not lost.
     pub fn decode(bytes: &[u8]) -> Self {
-        serde_json::from_slice(bytes).unwrap_or_else(|_| Self {
-            text: String::from_utf8_lossy(bytes).into_owned(),
-            participant: None,
-        })
+        #[derive(Deserialize)]
+        struct Stored {
+            text: String,
+            participant: Option<String>,
+            #[serde(default)]
+            markdown: bool,
+        }
+        match serde_json::from_slice(bytes) {
+            Ok(Stored { text, participant, markdown }) => {
+                let text = if markdown { Content::markdown(text).text } else { text };
+                Self { text, participant }
+            }
+            Err(_) => Self { text: String::from_utf8_lossy(bytes).into_owned(), participant: None },
+        }
     }
 }
 
@@ -67,6 +77,9 @@ pub(crate) struct ContentBody {
     body: Body,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content: Option<Box<Content>>,
+    /// Whether `text` is the Markdown source of the whole content. Written only from protocol version 11.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    markdown: bool,
     /// Read by [`Priority::stored_in`]. Earlier releases ignore it.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     priority: Option<Priority>,
@@ -79,19 +92,34 @@ impl ContentBody {
             true => Self {
                 body: Body { text: content.text, participant },
                 content: None,
+                markdown: false,
                 priority: None,
             },
             false => {
                 let as_said = platform.program && !content.text.is_empty();
                 let text = if as_said { content.text.clone() } else { content.to_text() };
                 let body = Body { text, participant };
-                Self { body, content: Some(Box::new(content)), priority: None }
+                Self { body, content: Some(Box::new(content)), markdown: false, priority: None }
             }
         }
     }
 
     pub(crate) fn with_priority(self, priority: Priority) -> Self {
         Self { priority: Some(priority).filter(|priority| *priority != Priority::Reply), ..self }
+    }
+
+    /// Returns a body that stores only the Markdown source, if the content can be derived from it.
+    ///
+    /// The full form has the text four times, and every node holds a listed reply in memory until its next save point.
+    pub(crate) fn compact(&self, platform: &Platform) -> Option<Self> {
+        let content = self.content.as_deref().filter(|_| platform.program)?;
+        let source = content.markdown_source()?;
+        (!content.text.is_empty() && *content == Content::markdown(source)).then(|| Self {
+            body: Body { text: source.to_owned(), participant: self.body.participant.clone() },
+            content: None,
+            markdown: true,
+            priority: self.priority,
+        })
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -102,12 +130,21 @@ impl ContentBody {
     /// As [`Body::decode`].
     pub(crate) fn decode(bytes: &[u8]) -> Self {
         let whole = serde_json::from_slice(bytes);
-        whole.unwrap_or_else(|_| Self { body: Body::decode(bytes), content: None, priority: None })
+        whole.unwrap_or_else(|_| Self {
+            body: Body::decode(bytes),
+            content: None,
+            markdown: false,
+            priority: None,
+        })
     }
 
     /// Whom it answers, all of it as text, and what was said.
     pub(crate) fn into_parts(self) -> (Option<String>, String, Content) {
-        let Self { body: Body { text, participant }, content, .. } = self;
+        let Self { body: Body { text, participant }, content, markdown, .. } = self;
+        if markdown {
+            let content = Content::markdown(text);
+            return (participant, content.text.clone(), content);
+        }
         let content = content.map_or_else(|| Content::text(text.clone()), |content| *content);
         (participant, text, content)
     }
@@ -144,8 +181,8 @@ impl FullReply {
     }
 
     pub(crate) fn from_entry(chat: &str, entry: &OutboxEntry) -> Self {
-        let (_, _, content) = ContentBody::decode(&entry.body).into_parts();
-        Self::new(Reply::from_entry(chat, entry), content)
+        let (participant, text, content) = ContentBody::decode(&entry.body).into_parts();
+        Self::new(Reply::with_body(chat, entry, Body { text, participant }), content)
     }
 }
 
@@ -189,7 +226,10 @@ pub struct Reply {
 impl Reply {
     /// Creates a reply from an outbox entry of `chat`.
     pub fn from_entry(chat: &str, entry: &OutboxEntry) -> Self {
-        let body = Body::decode(&entry.body);
+        Self::with_body(chat, entry, Body::decode(&entry.body))
+    }
+
+    fn with_body(chat: &str, entry: &OutboxEntry, body: Body) -> Self {
         Self {
             id: entry.id.clone(),
             chat: chat.to_owned(),

@@ -342,6 +342,29 @@ impl ScriptedUser {
         self
     }
 
+    /// Sends `@bot`, a space and `text`, as a message that mentions the bot.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the bot does not accept the message.
+    pub async fn mentions(&self, text: &str) -> &Self {
+        let id = format!("{}-{}", self.chat.chat, number());
+        let message = Message::text(id, self.chat.clone(), format!("@bot {text}"));
+        self.deliver(message.with_bot_name("@bot")).await;
+        self
+    }
+
+    /// Sends `text` as a reply to a message of the bot, which counts as a mention.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the bot does not accept the message.
+    pub async fn replies(&self, text: &str) -> &Self {
+        let id = format!("{}-{}", self.chat.chat, number());
+        self.deliver(Message::text(id, self.chat.clone(), text).with_mention(true)).await;
+        self
+    }
+
     /// Sends a non-text message, such as an image or a location, with `text` as its caption.
     ///
     /// # Panics
@@ -422,7 +445,7 @@ impl ScriptedUser {
     async fn deliver(&self, message: Message) -> Delivered {
         let link = self.provider.link().await;
         let text = message.text.clone();
-        match link.deliver(vec![message]).await {
+        match link.deliver(vec![message.in_group(self.chat.participant.is_some())]).await {
             Ok(delivered) => delivered[0],
             Err(error) => panic!("{}: the bot did not accept {text:?}: {error}", self.chat),
         }
@@ -433,7 +456,8 @@ impl ScriptedUser {
     pub async fn offers(&self, id: &str, text: &str) -> bool {
         let link = self.provider.inner.link.borrow().clone();
         let Some(link) = link else { return false };
-        link.deliver(vec![Message::text(id, self.chat.clone(), text)]).await.is_ok()
+        let message = Message::text(id, self.chat.clone(), text);
+        link.deliver(vec![message.in_group(self.chat.participant.is_some())]).await.is_ok()
     }
 
     /// Waits for the next reply and asserts that it has this text.

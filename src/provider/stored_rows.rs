@@ -27,7 +27,6 @@ pub(crate) enum RowOwner {
     Account,
     Chat(fn(&ChatKey) -> Option<String>),
     /// The rows map a user's other ids to the chat.
-    #[cfg_attr(not(feature = "meta"), allow(dead_code, reason = "only WhatsApp has aliases"))]
     Alias(AliasOf),
 }
 

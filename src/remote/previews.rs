@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::state::{ConnectionState, RemoteState};
 use super::wire::{FrameReader, write_frame};
 use crate::codec;
-use crate::group::previews::{MESSAGE_BYTES_MAX, Previews, Source, Update};
+use crate::group::previews::{Failures, MESSAGE_BYTES_MAX, Previews, Source, Update};
 use crate::tls::client::requests;
 
 pub(crate) const PATH: &str = "/remote/previews";
@@ -61,15 +61,25 @@ pub(crate) async fn receive<E: ToString>(
 /// Keeps a connection to the bot's current node, starting with the first preview or chat page.
 pub(super) async fn keep(state: Arc<RemoteState>) -> Infallible {
     state.wakeups.previews().used().await;
-    let mut connection = state.connection.subscribe();
+    let (mut connection, mut failures) = (state.connection.subscribe(), Failures::default());
     loop {
         let current = connection.borrow_and_update().clone();
         let exchanged = async {
-            if let ConnectionState::Connected(address) = &current {
-                let Err(why) = exchange(&state, address).await;
-                tracing::debug!(address, why, "the connection for previews has ended");
-            }
+            let ConnectionState::Connected(address) = &current else {
+                return tokio::time::sleep(RETRY).await;
+            };
+            let Err(why) = exchange(&state, address).await;
+            // If the main connection has ended too, this future is dropped during the pause.
             tokio::time::sleep(RETRY).await;
+            if let Some(times) = failures.count() {
+                tracing::warn!(
+                    address,
+                    why,
+                    times,
+                    "failed to exchange previews with the node; chat pages may show only complete \
+                     answers until a retry succeeds"
+                );
+            }
         };
         tokio::select! {
             biased;

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+use rustix::process::{Pid, getppid};
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
@@ -76,7 +76,8 @@ pub fn attach() -> Result<Option<Arc<Link>>, OrphanError> {
 
 fn tie(parent: Option<String>, socket: Option<String>) -> Result<Option<Arc<Link>>, OrphanError> {
     let Some(parent) = parent else { return Ok(None) };
-    set_parent_process_death_signal(Some(Signal::KILL))
+    crate::platform::current()
+        .die_with_parent()
         .map_err(|error| OrphanError::Refused { why: error.to_string() })?;
     let expected = parent.parse().ok().and_then(Pid::from_raw);
     let direct = expected.is_some() && getppid() == expected;
@@ -103,7 +104,12 @@ impl Link {
     /// Asks the supervisor for the token. The inner error is its refusal.
     fn fetch(name: &str) -> io::Result<Result<Self, String>> {
         let stream = StdStream::connect_addr(&link::address(name)?)?;
-        stream.set_read_timeout(Some(ANSWER))?;
+        // macOS returns EINVAL if the supervisor has already sent a rejection and closed the socket.
+        if let Err(error) = stream.set_read_timeout(Some(ANSWER))
+            && error.kind() != io::ErrorKind::InvalidInput
+        {
+            return Err(error);
+        }
         let mut line = Vec::new();
         BufReader::new((&stream).take(4_096)).read_until(b'\n', &mut line)?;
         let (token, beat_ms) = match serde_json::from_slice(&line)? {

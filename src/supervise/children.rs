@@ -78,7 +78,7 @@ impl Children {
     }
 
     fn look(&self) {
-        let options = WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED;
+        let options = WaitOptions::NOHANG | crate::platform::current().suspension_reports();
         if self.adopts {
             while let Ok(Some((pid, status))) = wait(options) {
                 self.saw(pid, status);

@@ -23,7 +23,7 @@ use super::children::{Children, Life, Running};
 use super::link::{Acquaintance, Contacts, Desk, SOCKET_VARIABLE};
 use super::log::LogFile;
 use super::report::Reporter;
-use super::{Event, Options, Order, Output, PAUSE_MAX, PAUSE_MIN, Spec, WELL_AFTER};
+use super::{Event, Options, Order, Output, PAUSE_MAX, PAUSE_MIN, Spec, Variable, WELL_AFTER};
 use crate::tls::Tls;
 use crate::types::ProcessToken;
 
@@ -40,6 +40,7 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 pub(super) struct ChildSupervisor<'a> {
     pub(super) spec: &'a Spec,
     pub(super) options: &'a Options,
+    pub(super) variables: &'a [Variable],
     pub(super) children: &'a Children,
     pub(super) orders: watch::Receiver<Order>,
     pub(super) events: mpsc::Sender<Event>,
@@ -65,7 +66,7 @@ fn own_program() -> Option<&'static Path> {
 /// long as it runs.
 fn startable(program: &Path) -> &Path {
     match own_program() == Some(program) && !program.exists() {
-        true => Path::new("/proc/self/exe"),
+        true => crate::platform::current().running_executable().unwrap_or(program),
         false => program,
     }
 }
@@ -152,6 +153,12 @@ impl ChildSupervisor<'_> {
             // A group of its own: Ctrl-C of the terminal reaches the parent only, which stops its
             // children in order.
             .process_group(0);
+        for (name, value) in self.variables {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
         self.children
             .spawn(&mut command)
             .map_err(|error| format!("cannot start {}: {error}", self.spec.program.display()))
@@ -284,11 +291,14 @@ async fn ordered(orders: &mut watch::Receiver<Order>, at_least: Order) {
 }
 
 /// Whether a line is worth the console: levels of `tracing`, a panic, or the closing error line.
-/// openraft warns at every failed attempt to reach a peer; those stay in the log.
+/// openraft warns at every failed attempt to reach a peer; those stay in the log. So do its errors
+/// about a membership change, which it also returns to the caller.
 fn is_warning(line: &str) -> bool {
     let head: String = line.chars().take(48).collect();
+    let is_about_membership =
+        head.contains(" ERROR openraft") && line.contains("::api::management");
     head.contains(" WARN ") && !head.contains(" WARN openraft")
-        || head.contains(" ERROR ")
+        || head.contains(" ERROR ") && !is_about_membership
         || head.starts_with("error: ")
         || head.contains("panicked at")
 }

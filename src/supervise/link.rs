@@ -9,7 +9,7 @@
 //!
 //! The socket has a name in the abstract namespace, new at each spawn, passed in a variable. So it
 //! leaves no file, needs no descriptor of a known number, and a process that replaced itself
-//! (`exec`) finds it again.
+//! (`exec`) finds it again. macOS has no such namespace, so there the name is the path of a socket file.
 //!
 //! ```text
 //!   child   connects
@@ -21,7 +21,6 @@
 
 use std::fmt;
 use std::io;
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener as StdListener};
 use std::time::Duration;
 
@@ -33,6 +32,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::Instant;
 
+use crate::platform;
 use crate::tls::{Keys, Mode, Tls};
 use crate::types::ProcessToken;
 
@@ -90,7 +90,7 @@ pub(super) enum Said {
 }
 
 pub(super) fn address(name: &str) -> io::Result<SocketAddr> {
-    SocketAddr::from_abstract_name(name.as_bytes())
+    platform::current().socket_address(name)
 }
 
 /// A message as it goes over the socket.
@@ -123,7 +123,7 @@ impl Desk {
     /// Opens a socket and mints a token.
     pub(super) fn open(beat: Option<Duration>) -> io::Result<Self> {
         // Not the token: the name is seen by every process of the machine.
-        let name = format!("botmesh-{}", ProcessToken::random());
+        let name = platform::current().socket_name(&format!("botmesh-{}", ProcessToken::random()));
         let listener = StdListener::bind_addr(&address(&name)?)?;
         listener.set_nonblocking(true)?;
         let listener = UnixListener::from_std(listener)?;
@@ -175,6 +175,12 @@ impl Desk {
                 }
             }
         }
+    }
+}
+
+impl Drop for Desk {
+    fn drop(&mut self) {
+        platform::current().remove_socket(&self.name);
     }
 }
 

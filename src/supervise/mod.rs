@@ -177,11 +177,25 @@ const WELL_AFTER: Duration = Duration::from_secs(10);
 ///
 /// Poll this future on the main thread; see the [module documentation](self).
 pub async fn run(options: Options, orders: watch::Receiver<Order>, events: mpsc::Sender<Event>) {
+    run_with(options, &[], orders, events).await;
+}
+
+/// An environment variable to set for each child, or to remove if its value is `None`.
+pub(crate) type Variable = (&'static str, Option<String>);
+
+/// Like [`run`], but changes the children's environment.
+pub(crate) async fn run_with(
+    options: Options,
+    variables: &[Variable],
+    orders: watch::Receiver<Order>,
+    events: mpsc::Sender<Event>,
+) {
     let children = Children::new();
     let keepers = options.children.iter().map(|spec| {
         let keeper = ChildSupervisor {
             spec,
             options: &options,
+            variables,
             children: &children,
             orders: orders.clone(),
             events: events.clone(),

@@ -122,7 +122,7 @@ impl Client {
         tcp.set_keepalive(Some(options.alive));
         tcp.set_keepalive_interval(Some(LOOKS_EVERY));
         tcp.set_keepalive_retries(Some(LOOKS));
-        tcp.set_tcp_user_timeout(Some(UNHEARD_MAX));
+        crate::platform::set_connector_user_timeout(&mut tcp, UNHEARD_MAX);
         let pool = legacy::Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(options.idle)

@@ -1,5 +1,8 @@
 //! The chat page's routes: previews, both sides of a chat, the stop button, uploads and options.
 
+#[path = "page/operations.rs"]
+mod operations;
+
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;

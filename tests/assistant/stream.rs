@@ -4,6 +4,8 @@
 mod answers;
 #[path = "stream/failures.rs"]
 mod failures;
+#[path = "stream/memory.rs"]
+mod memory;
 #[path = "stream/platforms.rs"]
 mod platforms;
 #[path = "stream/previews.rs"]

@@ -4,7 +4,9 @@ use botmesh::bot::{BotBuilder, PostError, Route};
 use botmesh::content::{Kind, Platform, Section, Support};
 use botmesh::provider::discord::Discord;
 use botmesh::provider::email::Email;
+use botmesh::provider::matrix::Matrix;
 use botmesh::provider::meta::Meta;
+use botmesh::provider::slack::Slack;
 use botmesh::provider::telegram::Telegram;
 use botmesh::provider::webhook::WebhookProvider;
 use botmesh::provider::whatsapp_web::WhatsAppWeb;
@@ -29,9 +31,11 @@ fn nothing(bot: BotBuilder) -> BotBuilder {
 #[test]
 fn o2_the_manual_says_what_each_platform_does_with_each_kind() {
     let meta = |make: fn(String, Secret, Secret) -> Meta| make("m".into(), secret(), secret());
-    let platforms: [Platform; 8] = [
+    let platforms: [Platform; 10] = [
         Telegram::new("t", TOKEN).platform(),
         Discord::new("d", "t").platform(),
+        Slack::socket_mode("s", "t", "a").platform(),
+        Matrix::new("x", "https://example.org", "t").platform(),
         meta(Meta::whatsapp).platform(),
         meta(Meta::messenger).platform(),
         meta(Meta::instagram).platform(),

@@ -40,6 +40,7 @@ async fn o5_a_linked_device_hears_files_places_and_contacts_and_says_each_kind_a
     tokio::spawn(async move { axum::serve(listener, host).await });
     let api = Arc::new(WhatsAppApi::start().await);
     let provider = whatsapp(&api, &Steps::default()).media_url(format!("http://{address}"));
+    let provider = provider.per_minute(0);
     let (hub, chat) = (MemoryHub::new(), provider.chat(ANN));
     let a = start(&hub, provider, describes).await;
     linked(&api).await;

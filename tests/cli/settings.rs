@@ -48,6 +48,8 @@ fn l11_an_empty_secret_is_rejected_for_every_provider_and_source() {
             &["token", "secret"],
         ),
         ("discord", "token = 't'", &["token"]),
+        ("slack", "token = 't'\napp_token = 'a'", &["token"]),
+        ("matrix", "token = 't'\nhomeserver = 'https://127.0.0.1:1'", &["token"]),
         ("whatsapp", meta, meta_secrets),
         ("messenger", meta, meta_secrets),
         ("instagram", meta, meta_secrets),

@@ -21,21 +21,21 @@ const FLOW: FlowId<()> = FlowId::new("report");
 botmesh::steps! { enum At { Write } }
 
 /// Replicas on one hub, with a bot clock that moves only in [`Rig::pass`].
-struct Rig {
-    clock: ManualClock,
-    hub: MemoryHub,
+pub(crate) struct Rig {
+    pub(crate) clock: ManualClock,
+    pub(crate) hub: MemoryHub,
     provider: ScriptedProvider,
     errors: Arc<Mutex<Vec<String>>>,
 }
 
 impl Rig {
-    fn new(provider: ScriptedProvider) -> Self {
+    pub(crate) fn new(provider: ScriptedProvider) -> Self {
         let clock = ManualClock::new();
         Self { hub: MemoryHub::with_clock(clock.clone()), clock, provider, errors: Arc::default() }
     }
 
     /// Starts a replica whose step timeout is 10 s.
-    async fn start(&self, bot: BotBuilder) -> (Bot, ScriptedProvider) {
+    pub(crate) async fn start(&self, bot: BotBuilder) -> (Bot, ScriptedProvider) {
         let (prefix, provider) = (MemoryHub::default_prefix(), self.provider.replica());
         let options = CoordinatorOptions::default();
         let coordinator = MemoryCoordinator::with(&self.hub, prefix.clone(), options);
@@ -55,7 +55,7 @@ impl Rig {
         (bot, provider)
     }
 
-    async fn pass(&self, seconds: u32) {
+    pub(crate) async fn pass(&self, seconds: u32) {
         idle().await;
         for _ in 0..seconds * 4 {
             self.clock.advance(SECOND / 4);
@@ -63,7 +63,7 @@ impl Rig {
         }
     }
 
-    fn errors_with(&self, parts: &[&str]) -> usize {
+    pub(crate) fn errors_with(&self, parts: &[&str]) -> usize {
         let errors = self.errors.lock();
         errors.iter().filter(|error| parts.iter().all(|part| error.contains(part))).count()
     }

@@ -20,6 +20,8 @@ mod echo;
 mod email;
 #[path = "../../examples/handover.rs"]
 mod handover;
+#[path = "../../examples/matrix.rs"]
+mod matrix;
 #[path = "../../examples/messenger.rs"]
 mod messenger;
 #[path = "../../examples/mount_in_axum.rs"]
@@ -32,6 +34,8 @@ mod payment;
 mod remote;
 #[path = "../../examples/scheduler.rs"]
 mod scheduler;
+#[path = "../../examples/slack.rs"]
+mod slack;
 #[path = "../../examples/survey.rs"]
 mod survey;
 #[path = "../../examples/telegram.rs"]
@@ -60,13 +64,15 @@ fn last_reply(test: &CrashTest) -> String {
 
 #[test]
 fn dk1_the_examples_without_a_flow_pass() {
-    let bots: [(Handlers, &str); 11] = [
+    let bots: [(Handlers, &str); 13] = [
         (discord::handlers, "You said: hi"),
         (echo::handlers, "echo: hi"),
         (email::handlers, "You wrote \"hi\" about \"\"."),
+        (matrix::handlers, "You said: hi"),
         (messenger::handlers, "chat received: hi"),
         (mount_in_axum::handlers, "echo: hi"),
         (remote::handlers, "echo: hi"),
+        (slack::handlers, "You said: hi"),
         (telegram::handlers, "You said: hi"),
         (webchat::handlers, "echo: hi"),
         (webhook::handlers, "echo: hi"),

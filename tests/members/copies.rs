@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use botmesh::raft::DataDir;
+use botmesh::codec::{self, Kind};
+use botmesh::raft::{Boot, DataDir};
 use serde_json::json;
 
 use crate::{PATIENCE, until};
@@ -23,6 +24,11 @@ fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     let copied = Command::new("cp").arg("-a").arg(from.join(".")).arg(to).status().unwrap();
     assert!(copied.success());
+}
+
+/// Returns how often a data directory has been opened, without opening it.
+fn boots_of(dir: &Path) -> u64 {
+    codec::open::<Boot>(Kind::Boot, &std::fs::read(dir.join("boot")).unwrap()).unwrap().counter
 }
 
 /// Nodes on other ports with the secret of a group, for copies of its directories.
@@ -213,9 +219,15 @@ async fn report_p24_a_group_that_had_believed_a_copy_comes_back_when_started_aga
     loop {
         starts += 1;
         let said: Vec<usize> = cluster.nodes.iter().map(|node| node.printed().len()).collect();
+        let before: Vec<u64> = cluster.nodes.iter().map(|node| boots_of(&node.dir)).collect();
         for node in &mut cluster.nodes {
             node.start(&[]);
         }
+        // Two nodes can reject each other before the third has opened its directory.
+        until("every node to count its start", || {
+            cluster.nodes.iter().zip(&before).all(|(node, before)| boots_of(&node.dir) > *before)
+        })
+        .await;
         let refused = |cluster: &Cluster| {
             let printed = cluster.nodes.iter().zip(&said);
             let mut new = printed.map(|(node, said)| node.printed().split_off(*said));

@@ -67,10 +67,11 @@ async fn r5_the_memory_of_a_burst_is_given_back() {
         kib.trim_matches(|c: char| !c.is_ascii_digit()).parse::<u64>().unwrap() >> 10
     };
     let (before, peak_before) = (mib("RssAnon"), mib("VmHWM"));
-    // All go through the log, and only the first is stored.
+    // All go through the log, and only the first is stored. The last one waits for all others.
     let write = Request::new(Method::PUT, "/v1/shop/checkpoints/web:ann")
         .header("if-none-match", "*")
-        .body("x".repeat(900_000).into());
+        .body("x".repeat(900_000).into())
+        .once(PATIENCE);
     for outcome in join_all((0..128).map(|_| api.call(0, &write))).await {
         assert!(matches!(outcome.answer().status, 200 | 412));
     }

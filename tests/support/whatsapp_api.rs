@@ -20,12 +20,15 @@ use whatsapp_rust::wacore_binary::util::unpack;
 use whatsapp_rust::wacore_binary::{Jid, Node};
 use whatsapp_rust::waproto::whatsapp as wa;
 
-use super::whatsapp_people::{Bundle, Person, Scanned};
+use super::whatsapp_media::MediaHost;
+use super::whatsapp_people::{Bundle, Person, Scanned, text_of};
+use super::whatsapp_stanzas::{addressed, bundle, devices, group, rejection, result, server, text};
 use super::whatsapp_wire::{Login, Wire};
 
 /// The account that the bot is linked to.
 pub const ACCOUNT: &str = "15550000";
-const ACCOUNT_LID: &str = "900000000000000";
+/// The account's anonymous id.
+pub const ACCOUNT_LID: &str = "900000000000000";
 /// The bot among its devices.
 const DEVICE: u16 = 7;
 
@@ -70,12 +73,23 @@ struct State {
     answers: Vec<Option<u16>>,
     refuse: Option<u16>,
     evicted: usize,
-    typing: usize,
+    /// The addresses that were shown a typing indicator.
+    typing: Vec<String>,
+    read: Vec<ReadReceipt>,
+    /// The members of each group.
+    groups: HashMap<String, Vec<String>>,
+    /// The errors for the next queries about a media host or a group.
+    rejections: Vec<u16>,
+    media: Option<Arc<MediaHost>>,
 }
+
+/// A read receipt: the chat, the participant (or an empty string), and the message's id.
+pub type ReadReceipt = (String, String, String);
 
 /// The server. It ends when it is dropped.
 pub struct WhatsAppApi {
     pub url: String,
+    pub media: Arc<MediaHost>,
     state: Arc<Mutex<State>>,
     serving: JoinHandle<()>,
 }
@@ -87,36 +101,9 @@ impl Drop for WhatsAppApi {
     }
 }
 
-fn server() -> Jid {
-    "s.whatsapp.net".parse().unwrap()
-}
-
 /// The bot's device.
 pub fn bot() -> Jid {
     Jid::pn_device(ACCOUNT, DEVICE)
-}
-
-fn result(id: &str, children: Vec<Node>) -> Node {
-    let iq = NodeBuilder::new("iq").attr("from", server()).attr("id", id).attr("type", "result");
-    if children.is_empty() { iq.build() } else { iq.children(children).build() }
-}
-
-fn text(node: &Node, key: &str) -> String {
-    node.attrs.get(key).map(|value| value.as_str().into_owned()).unwrap_or_default()
-}
-
-fn bytes(node: &Node, tag: &str) -> Vec<u8> {
-    let child = node.get_optional_child(tag);
-    child.and_then(content).unwrap_or_default()
-}
-
-/// The bytes a stanza holds.
-pub fn content(node: &Node) -> Option<Vec<u8>> {
-    node.as_node_ref().content_bytes().map(<[u8]>::to_vec)
-}
-
-fn number(bytes: &[u8]) -> u32 {
-    bytes.iter().fold(0, |number, byte| (number << 8) | u32::from(*byte))
 }
 
 impl WhatsAppApi {
@@ -126,6 +113,8 @@ impl WhatsAppApi {
         let state: Arc<Mutex<State>> = Arc::default();
         state.lock().people.insert(ACCOUNT.to_owned(), Person::new(ACCOUNT));
         state.lock().ids.insert(ACCOUNT_LID.to_owned(), ACCOUNT.to_owned());
+        let media = Arc::new(MediaHost::start().await);
+        state.lock().media = Some(media.clone());
         let identity = Arc::new(KeyPair::generate(&mut rand::rng()));
         let shared = state.clone();
         let serving = tokio::spawn(async move {
@@ -137,7 +126,7 @@ impl WhatsAppApi {
                 });
             }
         });
-        Self { url, state, serving }
+        Self { url, media, state, serving }
     }
 
     /// Logins and registrations so far.
@@ -157,7 +146,27 @@ impl WhatsAppApi {
 
     /// Returns the number of typing indicators.
     pub fn typing(&self) -> usize {
-        self.state.lock().typing
+        self.state.lock().typing.len()
+    }
+
+    /// Returns the addresses that were shown a typing indicator.
+    pub fn typing_to(&self) -> Vec<String> {
+        self.state.lock().typing.clone()
+    }
+
+    pub fn read_receipts(&self) -> Vec<ReadReceipt> {
+        self.state.lock().read.clone()
+    }
+
+    /// Creates a group of the account and these users.
+    pub fn group(&self, address: &str, users: &[&str]) {
+        let members = users.iter().chain([&ACCOUNT]).map(|user| (*user).to_owned());
+        self.state.lock().groups.insert(address.to_owned(), members.collect());
+    }
+
+    /// Rejects the next query about a media host or a group with this code.
+    pub fn reject_next_query(&self, code: u16) {
+        self.state.lock().rejections.push(code);
     }
 
     /// Ids of messages that were acknowledged.
@@ -301,6 +310,11 @@ impl WhatsAppApi {
     /// What somebody is shown that was sent since, decrypted: (id, text). As on a phone, what comes again
     /// under its id is not shown again.
     pub async fn heard(&self, user: &str) -> Vec<(String, String)> {
+        self.shown(user).await.into_iter().map(|(id, message)| (id, text_of(&message))).collect()
+    }
+
+    /// As [`WhatsAppApi::heard`], with the whole messages.
+    pub async fn shown(&self, user: &str) -> Vec<(String, wa::Message)> {
         let (mut person, sent, ids) = {
             let mut state = self.state.lock();
             let sent = std::mem::take(&mut state.sent);
@@ -308,13 +322,19 @@ impl WhatsAppApi {
         };
         let mut heard = Vec::new();
         for stanza in &sent {
+            let (mut message, mut for_group) = (None, None);
             for (to, kind, bytes) in addressed(stanza) {
                 let to_user = ids.get(&*to.user).map_or(&*to.user, String::as_str);
-                if to_user == user && to.device == 0 {
-                    let message = person.hears(&bot(), &kind, &bytes).await;
-                    heard.push((text(stanza, "id"), super::whatsapp_people::text_of(&message)));
+                if kind == "skmsg" {
+                    for_group = Some((to, bytes));
+                } else if to_user == user && to.device == 0 {
+                    message = Some(person.hears(&bot(), &kind, &bytes).await);
                 }
             }
+            if let Some((group, bytes)) = for_group {
+                message = person.reads_in_group(&group, message, &bytes).await;
+            }
+            heard.extend(message.map(|message| (text(stanza, "id"), message)));
         }
         let mut state = self.state.lock();
         state.people.insert(user.to_owned(), person);
@@ -330,25 +350,6 @@ impl WhatsAppApi {
         });
         heard
     }
-}
-
-/// To whom a message goes, with what each is sent.
-fn addressed(stanza: &Node) -> Vec<(Jid, String, Vec<u8>)> {
-    let sealed = |node: &Node| {
-        let enc = node.get_optional_child("enc")?;
-        Some((text(enc, "type"), content(enc)?))
-    };
-    let mut found = Vec::new();
-    if let Some((kind, bytes)) = sealed(stanza) {
-        found.push((text(stanza, "to").parse().unwrap(), kind, bytes));
-    }
-    let participants = stanza.get_optional_child("participants");
-    for to in participants.into_iter().flat_map(|node| node.get_children_by_tag("to")) {
-        if let Some((kind, bytes)) = sealed(to) {
-            found.push((text(to, "jid").parse().unwrap(), kind, bytes));
-        }
-    }
-    found
 }
 
 impl State {
@@ -424,10 +425,13 @@ impl State {
                 }
             }
             "chatstate" => {
-                self.typing += usize::from(node.get_optional_child("composing").is_some());
+                self.typing.extend(node.get_optional_child("composing").map(|_| text(node, "to")));
                 Vec::new()
             }
             "receipt" | "ack" => {
+                if &*node.tag == "receipt" && text(node, "type") == "read" {
+                    self.read.push((text(node, "to"), text(node, "participant"), id.clone()));
+                }
                 let list = node.get_optional_child("list").into_iter();
                 let items = list.flat_map(|list| list.get_children_by_tag("item"));
                 let also: Vec<String> = items.map(|item| text(item, "id")).collect();
@@ -475,39 +479,20 @@ impl State {
                 out.push(NodeBuilder::new("ib").children([count.build()]).build());
                 out
             }
-            ("encrypt", "get") => {
-                let error = NodeBuilder::new("error").attr("code", "406").attr("text", "no");
-                let iq = NodeBuilder::new("iq").attr("from", server()).attr("id", id);
-                vec![iq.attr("type", "error").children([error.build()]).build()]
+            ("encrypt", "get") => vec![rejection(id, 406)],
+            ("w:m" | "w:g2", _) if !self.rejections.is_empty() => {
+                vec![rejection(id, self.rejections.remove(0))]
+            }
+            ("w:m", "set") => {
+                vec![result(id, self.media.iter().map(|host| host.route()).collect())]
+            }
+            ("w:g2", "get") => {
+                let found = self.groups.get_key_value(&text(iq, "to"));
+                vec![result(id, found.iter().map(|(to, members)| group(to, members)).collect())]
             }
             _ => vec![result(id, Vec::new())],
         }
     }
-}
-
-/// The bot's keys, as it gives them to the server.
-fn bundle(iq: &Node) -> Bundle {
-    let signed = iq.get_optional_child("skey").unwrap();
-    let one_time = iq.get_optional_child("list").unwrap().get_children_by_tag("key");
-    Bundle {
-        registration: number(&bytes(iq, "registration")),
-        identity: bytes(iq, "identity"),
-        signed: (number(&bytes(signed, "id")), bytes(signed, "value"), bytes(signed, "signature")),
-        one_time: one_time.map(|key| (number(&bytes(key, "id")), bytes(key, "value"))).collect(),
-    }
-}
-
-/// The devices of whoever is asked for: one each.
-fn devices(iq: &Node) -> Node {
-    let asked = iq.get_optional_child("usync").and_then(|node| node.get_optional_child("list"));
-    let users = asked.into_iter().flat_map(|list| list.get_children_by_tag("user")).map(|user| {
-        let device = NodeBuilder::new("device").attr("id", 0_u32).build();
-        let list = NodeBuilder::new("device-list").children([device]).build();
-        let devices = NodeBuilder::new("devices").children([list]).build();
-        NodeBuilder::new("user").attr("jid", text(user, "jid")).children([devices]).build()
-    });
-    let list = NodeBuilder::new("list").children(users.collect::<Vec<_>>()).build();
-    NodeBuilder::new("usync").children([list]).build()
 }
 
 async fn serve(stream: TcpStream, state: Arc<Mutex<State>>, own: Arc<KeyPair>) -> Option<()> {

@@ -10,9 +10,11 @@ use whatsapp_rust::buffa::{Message as _, MessageField};
 use whatsapp_rust::wacore::libsignal::protocol::{
     CiphertextMessage, Direction, GenericSignedPreKey, IdentityChange, IdentityKey,
     IdentityKeyPair, IdentityKeyStore, KeyPair, PreKeyBundle, PreKeyId, PreKeyRecord,
-    PreKeySignalMessage, PreKeyStore, ProtocolAddress, PublicKey, SessionRecord, SessionStore,
-    SignalMessage, SignalProtocolError, SignedPreKeyId, SignedPreKeyRecord, SignedPreKeyStore,
-    Timestamp, UsePQRatchet, message_decrypt, message_encrypt, process_prekey_bundle,
+    PreKeySignalMessage, PreKeyStore, ProtocolAddress, PublicKey, SenderKeyDistributionMessage,
+    SenderKeyName, SenderKeyRecord, SenderKeyStore, SessionRecord, SessionStore, SignalMessage,
+    SignalProtocolError, SignedPreKeyId, SignedPreKeyRecord, SignedPreKeyStore, Timestamp,
+    UsePQRatchet, group_decrypt, message_decrypt, message_encrypt, process_prekey_bundle,
+    process_sender_key_distribution_message,
 };
 use whatsapp_rust::wacore::messages::MessageUtils;
 use whatsapp_rust::wacore::pair::PairUtils;
@@ -48,9 +50,26 @@ pub struct Person {
     sessions: Sessions,
     identities: Identities,
     keys: Fixed,
+    group_keys: GroupKeys,
 }
 
 struct Sessions(HashMap<String, SessionRecord>);
+
+/// The bot's sender key in each group.
+#[derive(Default)]
+struct GroupKeys(HashMap<String, SenderKeyRecord>);
+
+#[async_trait]
+impl SenderKeyStore for GroupKeys {
+    async fn store_sender_key(&mut self, name: &SenderKeyName, key: SenderKeyRecord) -> Result<()> {
+        self.0.insert(name.group_id().to_owned(), key);
+        Ok(())
+    }
+
+    async fn load_sender_key(&self, name: &SenderKeyName) -> Result<Option<SenderKeyRecord>> {
+        Ok(self.0.get(name.group_id()).cloned())
+    }
+}
 
 struct Identities {
     own: KeyPair,
@@ -170,7 +189,14 @@ impl Person {
         };
         let sessions = Sessions(HashMap::new());
         let keys = Fixed { signed, one_time, one_time_pair };
-        Self { jid: Jid::pn(user), device, sessions, identities, keys }
+        Self {
+            jid: Jid::pn(user),
+            device,
+            sessions,
+            identities,
+            keys,
+            group_keys: GroupKeys::default(),
+        }
     }
 
     /// Their keys, as the server hands them out.
@@ -257,10 +283,34 @@ impl Person {
         )
         .await
         .unwrap_or_else(|error| panic!("{} cannot read it: {error}", self.jid));
-        let plain = opened.plaintext;
-        let padding = usize::from(*plain.last().unwrap());
-        codec::message_decode(&plain[..plain.len() - padding]).unwrap()
+        decode(&opened.plaintext)
     }
+
+    /// Decrypts the bot's message to a group, after storing the sender key in `direct`. Returns
+    /// `None` if this person has no key.
+    pub async fn reads_in_group(
+        &mut self,
+        group: &Jid,
+        direct: Option<wa::Message>,
+        bytes: &[u8],
+    ) -> Option<wa::Message> {
+        let name = SenderKeyName::new(group.to_string(), "bot".to_owned());
+        if let Some(key) = direct.and_then(|one| one.sender_key_distribution_message.into_option())
+        {
+            let key = key.axolotl_sender_key_distribution_message.unwrap();
+            let key = SenderKeyDistributionMessage::try_from(&key[..]).unwrap();
+            process_sender_key_distribution_message(&name, &key, &mut self.group_keys)
+                .await
+                .unwrap();
+        }
+        self.group_keys.0.get(name.group_id())?;
+        Some(decode(&group_decrypt(bytes, &mut self.group_keys, &name).await.unwrap()))
+    }
+}
+
+fn decode(padded: &[u8]) -> wa::Message {
+    let padding = usize::from(*padded.last().unwrap());
+    codec::message_decode(&padded[..padded.len() - padding]).unwrap()
 }
 
 /// A text message.
@@ -274,7 +324,7 @@ pub fn text_of(message: &wa::Message) -> String {
 }
 
 /// Decodes base64 with padding.
-fn base64(text: &str) -> Vec<u8> {
+pub(super) fn base64(text: &str) -> Vec<u8> {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let (mut bits, mut count, mut bytes) = (0_u32, 0, Vec::new());
     for digit in text.bytes().filter(|byte| *byte != b'=') {

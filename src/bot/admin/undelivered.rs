@@ -1,5 +1,6 @@
 //! Lists, resends and deletes undelivered replies.
 
+use crate::bot::delivery::record::REDELIVERY;
 use crate::bot::delivery::tags::digest;
 use crate::bot::delivery::undelivered_rows::{self, Undelivered};
 use crate::bot::handle::{BotHandle, PostError, unread};
@@ -37,7 +38,7 @@ impl BotHandle {
             return Ok(false);
         };
         // Under its own id and time: whoever asks twice sends it once.
-        let again = format!("again-{}-{}", kept.at_ms, digest(id));
+        let again = format!("{REDELIVERY}{}-{}", kept.at_ms, digest(id));
         self.post_as(again, &kept.chat, kept.content).await?;
         let delete = Op::Delete { row, expect: Expect::Any };
         self.services.store.commit(Authority::Nobody, vec![delete]).await?;

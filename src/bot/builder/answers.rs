@@ -1,4 +1,4 @@
-//! The builder's methods for inactive buttons and albums.
+//! The builder's methods for inactive buttons, albums and group chats.
 
 use super::BotBuilder;
 
@@ -19,6 +19,20 @@ impl BotBuilder {
     #[doc(alias = "media_group")]
     pub fn route_album_items(mut self) -> Self {
         self.answers.routes_album_items = true;
+        self
+    }
+
+    /// Ignores messages in group chats unless they address the bot. Private chats are unaffected.
+    ///
+    /// A message addresses the bot if it mentions the bot, replies to it, is one of its commands, is
+    /// a tap on one of its buttons, or comes from a participant who has an open question or is
+    /// handed off to a human. Other messages reach no access rule, hook, route or history.
+    ///
+    /// The bot then receives group messages without a leading mention of its name, so
+    /// `@shop_bot /order tea` reaches the command `order`.
+    #[doc(alias("mention_only", "group", "addressed"))]
+    pub fn require_mention(mut self) -> Self {
+        self.answers.requires_mention = true;
         self
     }
 }

@@ -154,7 +154,7 @@ impl Attempt<'_> {
         let Request { result_type, at_most_once, perform, .. } = request;
         self.await_support(host).await?;
         if let Some(finished) = self.place.finished.clone() {
-            self.save(host, &finished, &[]).await?;
+            Box::pin(self.save(host, &finished, &[])).await?;
         }
         if let Some(found) = self.find(host).await? {
             let name = self.name();
@@ -179,7 +179,7 @@ impl Attempt<'_> {
         self.check_limits(host)?;
         let key = self.key(&key::salt(host).await.map_err(|error| self.store_error(error))?);
         if at_most_once {
-            self.save(host, &self.record(Outcome::Begun), &[]).await?;
+            Box::pin(self.save(host, &self.record(Outcome::Begun), &[])).await?;
         }
         // The step may have blocked its thread since this poll began.
         host.permit().valid().await;
@@ -188,7 +188,8 @@ impl Attempt<'_> {
         let (result, with) = perform(key).await?;
         let record = self.record(Outcome::Done { result_type, result: result.clone() });
         self.place.finished = Some(record.clone());
-        self.save(host, &record, &with).await?;
+        // Boxed, so that a long call does not hold the memory for its commit.
+        Box::pin(self.save(host, &record, &with)).await?;
         Ok(Some(result))
     }
 

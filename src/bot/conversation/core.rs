@@ -76,6 +76,8 @@ struct Inner {
     waker: Option<Waker>,
     // Of the step; forgotten where the next one begins.
     idle: Option<(Duration, Idle)>,
+    // The timeout of a question that has none of its own.
+    timeout: Option<Duration>,
     waited: u64,
     // The last message it was given.
     heard: Option<Arc<Message>>,
@@ -103,8 +105,6 @@ pub(crate) struct Core {
     /// Stable name of the conversation: made from the message that began it.
     pub(crate) id: String,
     pub(crate) calls: Position,
-    /// How long a question waits that says nothing else.
-    timeout: Option<Duration>,
     // One lock for all of it: held for a few assignments, never across an await.
     inner: Mutex<Inner>,
 }
@@ -115,14 +115,12 @@ impl Core {
         id: String,
         visit: u32,
         replay: Option<Replay>,
-        timeout: Option<Duration>,
         trail: Trail,
         recorder: Recorder,
     ) -> Arc<Self> {
         Arc::new(Self {
             id,
             calls: Position::default(),
-            timeout,
             inner: Mutex::new(Inner {
                 stand: StepPosition::entered("", visit, Ok(Value::Null)),
                 scope: None,
@@ -131,6 +129,7 @@ impl Core {
                 replay,
                 waker: None,
                 idle: None,
+                timeout: None,
                 waited: 0,
                 heard: None,
                 switch: None,
@@ -367,6 +366,10 @@ impl Core {
     /// A question gave up.
     pub(crate) fn exhausted(&self) {
         self.inner.lock().exhausted = true;
+    }
+
+    pub(crate) fn set_timeout(&self, timeout: Option<Duration>) {
+        self.inner.lock().timeout = timeout;
     }
 
     pub(crate) fn set_idle(&self, after: Duration, idle: Idle) {

@@ -1,5 +1,6 @@
 //! A flow: steps over a state, as its author writes it and as the runtime drives it.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,6 +19,7 @@ use super::script::{Dialogue, Script};
 use super::steps::{Next, Steps};
 use crate::bot::command::is_typed;
 use crate::bot::error::{Result, SignalError, panic_text};
+use crate::bot::overrides::{self, FlowOverrides};
 
 /// A multi-step conversation. Register it with
 /// [`BotBuilder::flow`](crate::bot::builder::BotBuilder::flow).
@@ -29,6 +31,7 @@ use crate::bot::error::{Result, SignalError, panic_text};
 pub struct Flow<S> {
     code: Typed<S>,
     plan: FlowOptions,
+    overrides: Option<OverridesFn>,
     state: PhantomData<fn(S)>,
 }
 
@@ -40,6 +43,9 @@ impl<S> fmt::Debug for Flow<S> {
 
 /// Checks the value of the signal with this name.
 pub(crate) type SignalCheck = fn(&str, &Value) -> Result<(), SignalError>;
+
+/// Returns the settings for a stored state, or `None` if that state does not deserialize.
+type OverridesFn = Arc<dyn Fn(&Value) -> Option<FlowOverrides> + Send + Sync>;
 
 /// What is said about a flow besides its code.
 #[derive(Clone, Debug)]
@@ -112,7 +118,7 @@ impl<S: State> Flow<S> {
         F: Clone + AsyncFnOnce(K, &mut Convo<S>) -> Result<Next<K>> + for<'a> Script<'a, S, K>,
     {
         let code = Typed::new(Scripted { script, kinds: PhantomData::<fn(S, K)> });
-        Self { code, plan: FlowOptions::new(id.name, false), state: PhantomData }
+        Self { code, plan: FlowOptions::new(id.name, false), overrides: None, state: PhantomData }
     }
 
     /// Creates a conversation from a single async function without steps. This is like
@@ -128,7 +134,7 @@ impl<S: State> Flow<S> {
         F: Clone + AsyncFnOnce(&mut Convo<S>) -> Result + for<'a> Dialogue<'a, S>,
     {
         let code = Typed::new(Talk { dialogue, kinds: PhantomData::<fn(S)> });
-        Self { code, plan: FlowOptions::new(id.name, true), state: PhantomData }
+        Self { code, plan: FlowOptions::new(id.name, true), overrides: None, state: PhantomData }
     }
 
     #[doc(hidden)]
@@ -223,6 +229,21 @@ impl<S: State> Flow<S> {
         self
     }
 
+    /// Sets a function that returns a conversation's current settings, so that they can depend on its
+    /// state and change without a restart. It is called several times in each turn, and must not block.
+    ///
+    /// The function receives the state with which the current step was entered. The two time limits
+    /// are read when a turn starts or resumes the flow, and apply until that turn ends.
+    #[doc(alias("reload", "dynamic"))]
+    #[must_use]
+    pub fn overrides(
+        mut self,
+        current: impl Fn(&S) -> FlowOverrides + Send + Sync + 'static,
+    ) -> Self {
+        self.overrides = Some(Arc::new(move |state| Some(current(&S::deserialize(state).ok()?))));
+        self
+    }
+
     /// Declares that the signal `name` carries a `T`, so that sending a value of another type fails
     /// with [`SignalError::WrongType`].
     ///
@@ -280,7 +301,12 @@ impl<S: State> Flow<S> {
         let steps = self.code.steps();
         let parts = [self.plan.version.to_string(), steps.join(","), fingerprint::of::<S>()];
         let fingerprint = fingerprint::hash(&parts.join("\n")).into();
-        AnyFlow { code: Arc::new(self.code), plan: self.plan, fingerprint }
+        AnyFlow {
+            code: Arc::new(self.code),
+            plan: self.plan,
+            overrides: self.overrides,
+            fingerprint,
+        }
     }
 }
 
@@ -289,11 +315,38 @@ impl<S: State> Flow<S> {
 pub(crate) struct AnyFlow {
     code: Arc<dyn AnyCode>,
     pub(crate) plan: FlowOptions,
+    overrides: Option<OverridesFn>,
     /// Version, step names in order and the state's shape, hashed: texts do not count (guarantee C6).
     pub(crate) fingerprint: Arc<str>,
 }
 
 impl AnyFlow {
+    /// Returns the current settings of a conversation that is in memory.
+    pub(crate) fn options(&self, core: &Core) -> Cow<'_, FlowOptions> {
+        match self.overrides.as_ref().and_then(|_| core.stand().state.ok()) {
+            Some(state) => self.options_for(&state),
+            None => Cow::Borrowed(&self.plan),
+        }
+    }
+
+    /// Returns the current settings of a conversation with this stored state.
+    pub(crate) fn options_for(&self, state: &Value) -> Cow<'_, FlowOptions> {
+        let current =
+            self.overrides.as_ref().and_then(|current| overrides::read(|| current(state)));
+        let Some(mut current) = current.flatten() else { return Cow::Borrowed(&self.plan) };
+        let fixed = self.plan.clone();
+        current.cancel_on.retain(|(word, _)| !word.trim().is_empty());
+        let positive = |limit: Option<Duration>| limit.filter(|limit| !limit.is_zero());
+        Cow::Owned(FlowOptions {
+            cancel: if current.cancel_on.is_empty() { fixed.cancel } else { current.cancel_on },
+            timeout: positive(current.timeout).or(fixed.timeout),
+            timeout_text: current.timeout_message.or(fixed.timeout_text),
+            busy_text: current.busy_message.or(fixed.busy_text),
+            step_timeout: positive(current.step_timeout).or(fixed.step_timeout),
+            ..fixed
+        })
+    }
+
     pub(crate) fn steps(&self) -> Vec<&'static str> {
         self.code.steps()
     }

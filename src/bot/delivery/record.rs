@@ -13,6 +13,9 @@ pub(crate) const OWN_KINDS: &str = "botmesh.";
 /// What the bot says of its own accord (guarantee G5).
 pub(crate) const KIND_POST: &str = "botmesh.post";
 
+/// The id prefix of a post that sends an undelivered reply again.
+pub(crate) const REDELIVERY: &str = "again-";
+
 /// A flow that the bot begins of its own accord.
 pub(crate) const KIND_ENTER: &str = "botmesh.enter";
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{EnterError, NoRetry, ReplyError, SharedError, SignalError};
+use super::{EnterError, NoRetry, ReplyError, ServiceFailure, SharedError, SignalError};
 use crate::coordinator::CoordinationError;
 use crate::provider::SendError;
 use crate::store::{CommitError, StoreError};
@@ -13,9 +13,18 @@ const AGAIN: &str =
 
 /// Returns what follows this error of a handler or step.
 fn outcome(source: &SharedError) -> &'static str {
-    match NoRetry::is_requested_by(&**source) {
-        true => "the message is not retried, and is dead-lettered if durability is on",
-        false => AGAIN,
+    match ServiceFailure::of(&**source) {
+        Some(ServiceFailure::Down(_)) => {
+            "if durability is on, messages wait for the service and use no attempts"
+        }
+        Some(ServiceFailure::Crashed) => {
+            "if durability is on, the message is retried, and dead-lettered if it also crashes \
+             the service in isolation"
+        }
+        None if NoRetry::is_requested_by(&**source) => {
+            "the message is not retried, and is dead-lettered if durability is on"
+        }
+        None => AGAIN,
     }
 }
 
@@ -272,10 +281,7 @@ pub enum RuntimeError {
         source: SharedError,
     },
     /// One item in an incoming batch was skipped or deferred. The other items were handled.
-    #[error(
-        "provider {provider} could not process {at}: {why}; the rest of the batch was \
-         handled"
-    )]
+    #[error("provider {provider} could not process {at}: {why}; other items are unaffected")]
     Item {
         /// The provider's id.
         provider: String,
@@ -299,5 +305,15 @@ impl RuntimeError {
     pub(crate) fn declines_retry(&self) -> bool {
         matches!(self, Self::Handler { source, .. } | Self::Step { source, .. }
             if NoRetry::is_requested_by(&**source))
+    }
+
+    /// Returns the failure of a service, if a handler or step has reported one.
+    pub(crate) fn service_failure(&self) -> Option<ServiceFailure> {
+        match self {
+            Self::Handler { source, .. } | Self::Step { source, .. } => {
+                ServiceFailure::of(&**source)
+            }
+            _ => None,
+        }
     }
 }

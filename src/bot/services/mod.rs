@@ -11,6 +11,7 @@
 //! | `send_state` | which chats are being sent to, and how far |
 //! | `backlog` | counts unsent replies, and warns about failing ones |
 //! | `gate` | applies the platform's rate limits, and lets urgent messages go first |
+//! | `outgoing` | the hooks for outgoing messages |
 //! | `retry_delay` | stores the delay that a failed attempt requested |
 //! | `recent` | recent sends, to which a late failure report can refer |
 
@@ -20,6 +21,7 @@ pub(crate) mod gate;
 mod hand_on;
 pub(crate) mod intake;
 pub(crate) mod live_chats;
+pub(crate) mod outgoing;
 pub(crate) mod recent;
 pub(crate) mod retry_delay;
 pub(crate) mod seen;
@@ -60,6 +62,8 @@ use send_state::Sender;
 pub(crate) const TURNS_AT_ONCE_MAX: usize = 4096;
 /// Turns that pause at once before their messages are tried again. Each costs some kilobytes.
 pub(crate) const PAUSES_AT_ONCE_MAX: usize = 65_536;
+/// Finished streams whose results are committed at once. Each commit holds about ten copies of its text.
+pub(crate) const STREAM_COMMITS_AT_ONCE_MAX: usize = 64;
 
 /// How far a stop has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,6 +100,7 @@ pub(crate) struct Services {
     pub(crate) coordinator: Arc<dyn Coordinator>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) calendar: Calendar,
+    pub(crate) send_hooks: outgoing::SendHooks,
     /// Whether other replicas may take a chat.
     pub(crate) coordinated: bool,
     /// Journal, outbox and acknowledgement by the group (guarantees G).
@@ -137,6 +142,8 @@ pub(crate) struct Services {
     pub(crate) turns: Arc<Semaphore>,
     /// One permit for a turn that pauses before its message is tried again: it has none of `turns` meanwhile.
     pub(crate) pauses: Semaphore,
+    /// One permit for each finished stream whose result is being committed.
+    pub(crate) stream_commits: Semaphore,
     /// Every task of this bot, so that a stop can await them.
     pub(crate) tasks: Tasks,
     /// What is asked and kept of people.

@@ -6,6 +6,7 @@ use super::give_on::Given;
 use super::replay::Restored;
 use super::run_step::drive;
 use super::state::{End, Fresh, OpenConversation, TurnRun};
+use crate::bot::chat_state::StateHost;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::code::StartPoint;
 use crate::bot::delivery::record;
@@ -143,8 +144,11 @@ impl TurnRun {
     }
 
     pub(crate) async fn run_handler(&self, routed: &Routed, ctx: &mut Ctx) -> Result<(), End> {
-        self.scope.set_step_timeout(routed.step_timeout);
-        self.scope.set_stop_words(&routed.stop_words);
+        self.scope.set_step_timeout(routed.step_timeout());
+        self.scope.set_stop_words(&routed.stop_words(), self.requires_mention());
+        if routed.runs_in_conversations() {
+            self.scope.staged().defer();
+        }
         self.scope.begin_entries();
         self.take_gathered(routed, ctx);
         let driven = {

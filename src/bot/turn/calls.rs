@@ -13,6 +13,7 @@ use crate::bot::calls::ledger::{Host, Ledger, Remains};
 use crate::bot::calls::record::{Mark, Owner};
 use crate::bot::calls::run::Run;
 use crate::bot::calls::{Call, Once};
+use crate::bot::chat_state::ChatState;
 use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::convo::Convo;
 use crate::bot::conversation::core::Core;
@@ -119,6 +120,11 @@ impl<S> Convo<S> {
     pub fn user<T: State + Default>(&self) -> Result<UserState<'_, T>, ConvoError> {
         let scope = self.turn_scope()?;
         Ok(UserState::new(scope.clone(), scope.chat(), self.step_run()?))
+    }
+
+    /// Returns the chat's persistent state. See [`Ctx::chat_state`](crate::Ctx::chat_state).
+    pub fn chat_state<T: State + Default>(&self) -> Result<ChatState<'_, T>, ConvoError> {
+        Ok(ChatState::new(self.turn_scope()?, self.core().midway(), self.core().is_replaying()))
     }
 
     /// Returns the state named `name`, which all chats share. See

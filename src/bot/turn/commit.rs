@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use super::early_commit::Progress;
 use super::failure_notice::tell_of_failure;
+use super::postpone::Postponing;
 use super::scope::Stored;
 use super::state::{End, TurnRun};
 use super::timers;
+use crate::bot::chat_state::StateHost;
 use crate::bot::conversation::checkpoint;
 use crate::bot::conversation::checkpoint::Keeping;
 use crate::bot::delivery::send::back_off;
@@ -57,8 +59,16 @@ impl TurnRun {
         if matches!(end, End::Waits(_) | End::Over | End::Unanswered | End::Stopped(_)) {
             self.scope.finish_edits().await;
         }
-        let is_given_up = matches!(&end, End::Failed(error)
-            if self.scope.check().is_ok() && self.is_given_up(error));
+        let error = if let End::Failed(error) = &end { Some(error) } else { None };
+        let postponing = self.postpone(error).await;
+        if postponing == Postponing::Done {
+            return;
+        }
+        if matches!(end, End::Failed(_) | End::FailedForGood(_)) {
+            self.scope.staged().clear();
+        }
+        let is_given_up = matches!(&end, End::Failed(error) if self.scope.check().is_ok()
+            && (postponing == Postponing::GivenUp || self.is_given_up(error)));
         if self.scope.has_open_previews() && !self.has_next_attempt(&end, is_given_up) {
             let has_failed = matches!(end, End::Failed(_) | End::Lost(_));
             Box::pin(self.finish_previews(has_failed)).await;
@@ -156,6 +166,14 @@ impl TurnRun {
         let turn = self.scope.turn();
         self.store_titles().await;
         self.scope.consume_stops().await;
+        if let Some(write) = self.scope.staged().latest().map(|json| self.scope.state_write(json)) {
+            if self.runtime.fenced_store {
+                self.scope.write_at_end(write);
+            } else if let Err(error) = Box::pin(self.written(&[write])).await {
+                // This store commits one write at a time.
+                return self.refused(error);
+            }
+        }
         let remembered = match self.remembered().await {
             Ok(remembered) => remembered,
             Err(error) => {

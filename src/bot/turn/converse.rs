@@ -12,12 +12,12 @@ use crate::bot::command::is_typed;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::code::{BeginError, Ended, StartPoint};
 use crate::bot::conversation::core::{Core, Given, Replay};
-use crate::bot::conversation::flow::AnyFlow;
+use crate::bot::conversation::flow::{AnyFlow, FlowOptions};
 use crate::bot::conversation::flow_id::Entering;
 use crate::bot::conversation::log::Log;
 use crate::bot::conversation::recorder::Recorder;
 use crate::bot::conversation::timeouts::Due;
-use crate::bot::error::{BoxError, ConvoError, RuntimeError};
+use crate::bot::error::{BoxError, ConvoError, RuntimeError, ServiceFailure};
 use crate::bot::services::live_chats::{Held, Live};
 use crate::content::Content;
 
@@ -37,11 +37,10 @@ impl TurnRun {
         from: StartPoint,
         initial: Option<Value>,
     ) -> Result<Box<Live>, BeginError> {
-        let timeout = flow.plan.timeout.or(self.runtime.conversation_timeout);
         let trail = fresh.trail.remembering(!flow.plan.back.is_empty());
         let records = flow.plan.persistent && self.runtime.durable;
         let recorder = Recorder::new(records, fresh.log, fresh.goal);
-        let core = Core::new(fresh.id, fresh.visit, replay, timeout, trail, recorder);
+        let core = Core::new(fresh.id, fresh.visit, replay, trail, recorder);
         core.log_if(|| self.runtime.has_durable_steps());
         let running = flow.begin(core.clone(), from)?;
         self.begin_calls(&core);
@@ -51,7 +50,8 @@ impl TurnRun {
 
     /// Gives the message to the conversation that waits in memory.
     pub(crate) async fn answered(&self, live: Box<Live>, ctx: &Ctx) -> End {
-        if let Some(end) = self.cancelled(&live.flow, &live.core.id, ctx).await {
+        let end = self.cancelled(&live.flow.options(&live.core), &live.core.id, ctx).await;
+        if let Some(end) = end {
             self.let_go(live, ConvoError::Cancelled).await;
             return end;
         }
@@ -79,9 +79,9 @@ impl TurnRun {
     }
 
     /// Where the message is the flow's cancelling word, says so.
-    pub(crate) async fn cancelled(&self, flow: &AnyFlow, id: &str, ctx: &Ctx) -> Option<End> {
+    pub(crate) async fn cancelled(&self, flow: &FlowOptions, id: &str, ctx: &Ctx) -> Option<End> {
         let cancels = |word: &str| is_typed(word, ctx.text());
-        let (_, reply) = flow.plan.cancel.iter().find(|(word, _)| cancels(word))?.clone();
+        let (_, reply) = flow.cancel.iter().find(|(word, _)| cancels(word))?.clone();
         let id = format!("{}/{id}/cancel", self.scope.chat());
         // Who hears that it is over is not asked on.
         self.scope.hold();
@@ -142,8 +142,10 @@ impl TurnRun {
     fn start(&self, live: Box<Live>, hooked: bool) -> Run {
         self.start_calls(&live.core);
         self.hold_for(&live.flow, &live.core);
-        self.scope.set_step_timeout(live.flow.plan.step_timeout);
-        self.scope.set_stop_words(&self.runtime.routes.stop_words);
+        let FlowOptions { timeout, step_timeout, .. } = *live.flow.options(&live.core);
+        live.core.set_timeout(timeout.or(self.runtime.conversation_timeout));
+        self.scope.set_step_timeout(step_timeout);
+        self.scope.set_stop_words(&self.runtime.routes.stop_words(), self.requires_mention());
         let progress = Progress {
             runtime: self.runtime.clone(),
             scope: self.scope.clone(),
@@ -210,7 +212,7 @@ impl TurnRun {
 
     pub(super) fn step_error(&self, flow: &str, step: &str, source: BoxError) -> RuntimeError {
         let (flow, step) = (flow.to_owned(), step.to_owned());
-        let (chat, attempt, source) = (self.chat(), self.attempt, source.into());
+        let (chat, attempt, source) = (self.chat(), self.scope.attempt(), source.into());
         RuntimeError::Step { chat, flow, step, attempt, source }
     }
 
@@ -228,7 +230,7 @@ impl TurnRun {
             Driven::Done(Ended::End | Ended::Switch) => End::Over,
             Driven::Done(Ended::Failed(source)) => match core.interrupted() {
                 Some(ConvoError::LeaseLost { reason, .. }) => End::Lost(reason),
-                _ if core.gave_up() => {
+                _ if core.gave_up() && ServiceFailure::of(&*source).is_none() => {
                     tracing::info!(chat = %self.scope.shown(), %source, "conversation ended after too many invalid answers");
                     End::Over
                 }
@@ -284,7 +286,7 @@ impl TurnRun {
             }
             Due::IdleEnd(text) => self.timed_out(live, Some(text)).await,
             Due::Over => {
-                let text = live.flow.plan.timeout_text.clone();
+                let text = live.flow.options(&live.core).timeout_text.clone();
                 self.timed_out(live, text).await
             }
             Due::Resume => {

@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::run_step::{Early, Flush, Wants};
 use super::runtime::Runtime;
 use super::scope::{Scope, Stored};
+use crate::bot::chat_state::StateHost;
 use crate::bot::conversation::checkpoint;
 use crate::bot::conversation::checkpoint::{Checkpoint, Keeping, Stub, Writing};
 use crate::bot::conversation::core::{Core, MidStep};
@@ -125,7 +126,7 @@ impl Progress {
             return;
         }
         let written = match self.put_as(false, Checkpoint::asking_again) {
-            Ok(put) => self.scope.commit_said(Some(put), &[]).await.map_err(|e| e.to_string()),
+            Ok(put) => self.scope.commit_said(vec![put], &[]).await.map_err(|e| e.to_string()),
             Err(why) => Err(why),
         };
         if let Err(why) = written {
@@ -161,7 +162,11 @@ impl Progress {
         }
         let puts = put.is_some();
         let said = self.scope.take_said();
-        match self.scope.commit_said(put, &said).await {
+        // A retry from this checkpoint skips the code that has set this state.
+        let state = now.filter(|_| puts && self.runtime.fenced_store);
+        let state = state.and_then(|place| self.scope.staged().before(place));
+        let writes = put.into_iter().chain(state.map(|json| self.scope.state_write(json)));
+        match self.scope.commit_said(writes.collect(), &said).await {
             Ok(revisions) => {
                 if let Some(revision) = revisions.first().filter(|_| puts) {
                     self.scope.set_stored(Stored::Known(Some(*revision)));

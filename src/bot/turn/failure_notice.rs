@@ -15,7 +15,7 @@ const TELL_TRIES_MAX: u32 = 5;
 /// Tells a user that their message was given up. Every replica learns of it and says so; under one id, it
 /// is said once. What is said of a failure itself is not told of when it fails.
 pub(crate) fn tell_of_failure(runtime: &Arc<Runtime>, chat: &str, ticket: TicketId, message: &str) {
-    let (content, chat) = (runtime.say_on_failure.clone(), chat.parse::<ChatKey>().ok());
+    let (content, chat) = (runtime.failure_message(), chat.parse::<ChatKey>().ok());
     let Some((content, chat)) = content.zip(chat).filter(|_| !message.starts_with(OF_FAILURE))
     else {
         return;

@@ -211,7 +211,7 @@ impl TurnRun {
             source: error,
         };
         self.runtime.events.error(Some(self.chat()), ended);
-        if let Some(content) = self.runtime.say_on_failure.clone() {
+        if let Some(content) = self.runtime.failure_message() {
             let id = format!("{}/{}/failed", self.scope.chat(), self.scope.origin());
             if let Err(source) = self.scope.send(id.clone(), content).await {
                 let error = RuntimeError::Send { chat: self.chat(), id, source };

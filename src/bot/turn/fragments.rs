@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::addressing::album_of;
 use super::recent::Album;
 use super::state::{OpenConversation, TurnRun};
 use crate::bot::context::Ctx;
@@ -37,7 +38,7 @@ impl TurnRun {
         let message = self.scope.message();
         let in_conversation =
             matches!(found, OpenConversation::Memory(_) | OpenConversation::Stored(_));
-        if let Some(album) = message.extra.get("album").filter(|id| !id.is_null()) {
+        if let Some(album) = album_of(message) {
             let prompt = || found.shown().map(|shown| shown.prompt.clone()).unwrap_or_default();
             return Some(Candidate::Album(AlbumItem {
                 album: album.to_string(),
@@ -77,7 +78,7 @@ impl TurnRun {
                 Some(_) => album.prompt == prompt && item.refused_answers == 0,
                 None => {
                     let routed = self.runtime.routes.find(ctx.message(), false);
-                    let is_gathered = routed.is_some_and(|routed| routed.gather.is_some());
+                    let is_gathered = routed.is_some_and(|routed| routed.gather().is_some());
                     album.prompt.is_none()
                         && (is_gathered || self.runtime.answers.routes_album_items)
                 }
@@ -88,7 +89,8 @@ impl TurnRun {
         if prompt.is_some() || self.runtime.routes.find(ctx.message(), false).is_some() {
             let surplus = recent.albums.len().saturating_sub(ALBUMS_MAX - 1);
             recent.albums.drain(..surplus);
-            recent.albums.push(Album { id: item.album, prompt });
+            let mentions_bot = ctx.message().mentions_bot();
+            recent.albums.push(Album { id: item.album, prompt, mentions_bot });
             self.store_recent_input(&recent).await;
         }
         Ok(false)

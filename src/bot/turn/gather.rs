@@ -52,12 +52,13 @@ impl TurnRun {
         self.gathered.lock().as_ref().is_some_and(|gathered| gathered.requeued.is_some())
     }
 
-    /// Gives a retry the message that the hooks had produced when the batch was fixed.
-    pub(super) fn restore_fixed(&self, ctx: &mut Ctx) {
+    /// Gives a retry the message that the hooks had produced when the batch was fixed. `received` is the message
+    /// before the hooks.
+    pub(super) fn restore_fixed(&self, ctx: &mut Ctx, received: &Message) {
         match self.gathered.lock().as_deref() {
             Some(Gathered { hooked: Some(hooked), .. }) => ctx.set_heard(hooked.clone()),
             Some(Gathered { is_fixed: true, .. }) if self.tap().is_none() => {
-                ctx.set_received(self.scope.message().clone());
+                ctx.set_received(received.clone());
             }
             _ => {}
         }
@@ -65,7 +66,8 @@ impl TurnRun {
 
     /// Waits for further messages if the route gathers them.
     pub(super) async fn gather(&self, routed: &Routed, ctx: &Ctx) -> Result<Next, End> {
-        if routed.gather.is_none() && routed.stop_words.is_none() {
+        let quiet = routed.gather();
+        if quiet.is_none() && routed.stop_words().is_none() {
             return Ok(Next::Handle);
         }
         if routed.is_stop_word(ctx.message()) {
@@ -76,7 +78,7 @@ impl TurnRun {
             warn_of_no_support();
             return Ok(Next::Handle);
         }
-        match routed.gather {
+        match quiet {
             Some(quiet) => Box::pin(self.pass_on_or_fix(routed, quiet, ctx)).await,
             None => Ok(Next::Handle),
         }
@@ -174,7 +176,9 @@ impl TurnRun {
     ) -> Option<Op> {
         let Journaled { message, gathered, retried } = Journaled::decode(&record.body).ok()?;
         let mut next = gathered.map(|gathered| *gathered).unwrap_or_default();
-        if next.is_fixed || !self.is_for(routed, &message) {
+        let seen = self.as_next(message.clone(), ctx.message());
+        let is_ignored = !routed.is_handoff() && !self.is_for_routes(&seen);
+        if next.is_fixed || is_ignored || !self.is_for(routed, &seen) {
             return None;
         }
         next.others.extend(own.others.iter().cloned().chain([self.own_part(own, ctx)]));
@@ -207,7 +211,7 @@ impl TurnRun {
 
     /// Gives the carried messages to a handler that gathers them.
     pub(super) fn take_gathered(&self, routed: &Routed, ctx: &mut Ctx) {
-        if routed.gather.is_none() {
+        if !routed.may_gather() {
             return;
         }
         let mut gathered = self.gathered.lock();

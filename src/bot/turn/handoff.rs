@@ -146,7 +146,8 @@ impl TurnRun {
     pub(crate) async fn first_after_handoff(&self, found: OpenConversation, ctx: &mut Ctx) -> End {
         match found {
             OpenConversation::Memory(live) => {
-                match self.cancelled(&live.flow, &live.core.id, ctx).await {
+                let end = self.cancelled(&live.flow.options(&live.core), &live.core.id, ctx).await;
+                match end {
                     Some(end) => end,
                     None => self.resume_question(live).await,
                 }
@@ -155,7 +156,9 @@ impl TurnRun {
                 if !self.is_its(&stored) && self.revive(&stored, ctx).is_ok() =>
             {
                 if let Some(flow) = self.runtime.flows.get(stored.flow.as_str())
-                    && let Some(end) = self.cancelled(flow, &stored.conversation, ctx).await
+                    && let Some(end) = self
+                        .cancelled(&flow.options_for(&stored.state), &stored.conversation, ctx)
+                        .await
                 {
                     return end;
                 }

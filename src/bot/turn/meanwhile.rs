@@ -2,6 +2,8 @@
 //!
 //! The message can cancel the conversation. Otherwise it goes to the routes, and the wait continues unchanged.
 
+use std::borrow::Cow;
+
 use super::gather::Next;
 use super::state::{End, OpenConversation, TurnRun};
 use super::taps::find_route;
@@ -9,7 +11,6 @@ use crate::bot::context::Ctx;
 use crate::bot::conversation::flow::AnyFlow;
 use crate::bot::error::{ConvoError, RuntimeError};
 use crate::bot::events::Event;
-use crate::bot::route::Route;
 
 impl TurnRun {
     /// Returns the flow of a conversation that sleeps or waits for a signal, unless the fallback has to end it.
@@ -29,21 +30,25 @@ impl TurnRun {
         flow: &AnyFlow,
         ctx: &mut Ctx,
     ) -> End {
-        let id = match &found {
-            OpenConversation::Memory(live) => live.core.id.clone(),
-            OpenConversation::Stored(stored) => stored.conversation.clone(),
-            OpenConversation::Nothing | OpenConversation::Garbage(_) => String::new(),
+        let (id, options) = match &found {
+            OpenConversation::Memory(live) => (live.core.id.clone(), flow.options(&live.core)),
+            OpenConversation::Stored(stored) => {
+                (stored.conversation.clone(), flow.options_for(&stored.state))
+            }
+            OpenConversation::Nothing | OpenConversation::Garbage(_) => {
+                (String::new(), Cow::Borrowed(&flow.plan))
+            }
         };
         let live = found.into_live();
-        if let Some(end) = self.cancelled(flow, &id, ctx).await {
+        if let Some(end) = self.cancelled(&options, &id, ctx).await {
             if let Some(live) = live {
                 self.let_go(live, ConvoError::Cancelled).await;
             }
             return end;
         }
-        let busy_text = flow.plan.busy_text.as_deref();
+        let busy_text = options.busy_text.as_deref();
         let routed = find_route(ctx, |message| self.runtime.routes.find(message, false));
-        match routed.filter(|routed| busy_text.is_none() || routed.route != Route::Any) {
+        match routed.filter(|routed| busy_text.is_none() || !routed.is_fallback()) {
             Some(routed) => {
                 match self.gather(routed, ctx).await {
                     Ok(Next::Handle) => {}

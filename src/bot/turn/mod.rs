@@ -24,6 +24,7 @@
 //! | `give_on` | gives the message to a replica that knows the conversation |
 //! | `aside` | what is handled inside of a conversation without being its answer |
 //! | `people` | who may talk, who talks to a person, what is remembered |
+//! | `addressing` | ignores group messages that are not meant for the bot |
 //! | `taps` | gives a tap to its question, to a route, or to nobody |
 //! | `fragments` | counts an album or a split text once |
 //! | `gather` | gathers several messages into one run of a handler |
@@ -46,9 +47,12 @@
 //! | `runtime` | the routes, hooks and flows that a turn runs |
 //! | `turn_loop` | takes granted turns and has them worked on |
 //! | `interrupted` | messages whose process ended are handled apart |
+//! | `postpone` | retries a message without using an attempt, after a service has failed |
+//! | `outages` | paces the messages that wait for a service |
 //! | `timers` | ends waits that take too long |
 //! | `step_timer` | stops steps that block their thread |
 
+mod addressing;
 pub(crate) mod aside;
 mod calls;
 pub(crate) mod commit;
@@ -64,7 +68,9 @@ pub(crate) mod give_on;
 pub(crate) mod handoff;
 pub(crate) mod interrupted;
 mod meanwhile;
+pub(crate) mod outages;
 pub(crate) mod people;
+pub(crate) mod postpone;
 mod recent;
 mod replay;
 pub(crate) mod resume;
@@ -104,6 +110,9 @@ use taps::find_route;
 
 impl TurnRun {
     pub(crate) async fn run(&self, held: &mut Held) {
+        if let Err(error) = self.read_overrides() {
+            return Box::pin(self.finish(End::Failed(error), held)).await;
+        }
         if let Cause::Timer(wait) = self.scope.cause() {
             return Box::pin(self.timer(held, wait)).await;
         }
@@ -131,19 +140,25 @@ impl TurnRun {
         if self.scope.message().kind == KIND_STOP {
             return Box::pin(self.idle_stop(held)).await;
         }
-        let found = match self.look(held).await {
+        let mut found = match self.look(held).await {
             Ok(found) => found,
             Err(error) => return self.failed(error).await,
         };
         let mut ctx = Ctx::new(self.scope.clone(), self.runtime.services.clone());
+        if self.scope.message().is_in_group() {
+            let accepted = Box::pin(self.accept_in_group(found, &mut ctx, held)).await;
+            let Some(accepted) = accepted else { return };
+            found = accepted;
+        }
         let Some(found) = self.for_here(found, &ctx, held).await else { return };
         if let Some(tap) = self.tap() {
             let shown = found.shown();
             Box::pin(self.reveal(tap, shown, &mut ctx)).await;
         }
+        let received = ctx.heard();
         let end = match self.hooks(self.hooked(&found), &mut ctx).await {
             Ok(Pass::On) => {
-                self.restore_fixed(&mut ctx);
+                self.restore_fixed(&mut ctx, &received);
                 self.remember_user(&ctx);
                 self.take_gathered_again(&found, &ctx);
                 self.scope.set_after_hooks(ctx.heard());
@@ -163,6 +178,24 @@ impl TurnRun {
             end => end,
         };
         self.finish(end, held).await;
+    }
+
+    /// Fixes the bot's settings for this turn. Fails if the turn has to wait for them.
+    fn read_overrides(&self) -> Result<(), RuntimeError> {
+        let kind = self.scope.message().kind.as_str();
+        match self.runtime.current_overrides() {
+            Ok(Some(current)) => self.scope.set_overrides(current),
+            Ok(None) => {}
+            Err(_) if self.scope.journaled().is_none() => {}
+            // These turns run none of the author's code.
+            Err(_) if [record::KIND_POST, record::KIND_FORGET, KIND_STOP].contains(&kind) => {}
+            Err(down) => {
+                let (route, source) = ("overrides".to_owned(), std::sync::Arc::new(down));
+                let (chat, attempt) = (self.chat(), self.attempt);
+                return Err(RuntimeError::Handler { chat, route, attempt, source });
+            }
+        }
+        Ok(())
     }
 
     /// Gives the message to whoever it is for.
@@ -232,7 +265,7 @@ impl TurnRun {
         let row = row.map_err(|source| RuntimeError::Store { chat: self.chat(), source })?;
         let stored = row.as_ref().map(|row| row.revision);
         self.scope.set_stored(Stored::Known(stored));
-        if self.attempt > 1 || !mine {
+        if !self.is_first_run() || !mine {
             let loaded = self.scope.load_sent().await;
             loaded.map_err(|source| RuntimeError::Store { chat: self.chat(), source })?;
         }
@@ -306,7 +339,7 @@ impl TurnRun {
             Driven::Done(Err(source)) => Err(End::Failed(RuntimeError::Handler {
                 chat: self.chat(),
                 route: what.to_owned(),
-                attempt: self.attempt,
+                attempt: self.scope.attempt(),
                 source: source.into(),
             })),
             Driven::Panicked(panic) => Err(self.panicked(format!("handler {what}"), panic)),
@@ -346,6 +379,11 @@ impl TurnRun {
             // Its question is no longer open.
             let notified = Box::pin(self.notify_inactive(&tap, ctx)).await;
             return notified.map_or_else(End::Failed, |()| End::Over);
+        }
+        let is_addressed = self.is_requeued() || ctx.message().mentions_bot();
+        if !is_addressed && !self.is_for_routes(self.scope.message()) {
+            // The message was accepted only as an answer, and its conversation is gone.
+            return End::Over;
         }
         let is_first = match self.is_first_contact().await {
             Ok(is_first) => is_first,

@@ -49,7 +49,7 @@ impl Scope {
 
 impl TurnRun {
     /// A row about this chat or its user, as this node knows it.
-    async fn noted(&self, row: &RowKey) -> Result<Option<Vec<u8>>, RuntimeError> {
+    pub(super) async fn noted(&self, row: &RowKey) -> Result<Option<Vec<u8>>, RuntimeError> {
         let found = self.runtime.store.read(row, Consistency::Local).await;
         let found = found.map_err(|source| self.unread(source))?;
         Ok(found.map(|row| row.value))
@@ -65,7 +65,7 @@ impl TurnRun {
         let listed = self.noted(&access::row(self.scope.chat())).await.map_err(End::Failed)?;
         let listed = listed.and_then(|listed| Listed::read(&listed));
         // A message counts once, however often it is tried.
-        let now = (self.attempt == 1).then(|| self.runtime.clock.now());
+        let now = self.is_first_run().then(|| self.runtime.clock.now());
         let judged = gate.judge(self.scope.chat(), listed, now);
         let told = match judged {
             Judged::Admitted => return Ok(true),
@@ -135,7 +135,7 @@ impl TurnRun {
         if new.is_empty() {
             return Ok(None);
         }
-        let (chat, max) = (self.scope.chat(), self.runtime.people.history);
+        let (chat, max) = (self.scope.chat(), self.scope.history_max());
         // Only this chat's turns write it, and this node has applied what the last one wrote.
         let how = match self.runtime.fenced_store {
             true => Consistency::Under(self.scope.turn()),

@@ -36,6 +36,8 @@ pub(super) struct Album {
     pub(super) id: String,
     /// The digest of the question that received the first item, or `None` if a route did.
     pub(super) prompt: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) mentions_bot: bool,
 }
 
 impl TurnRun {

@@ -33,7 +33,9 @@ impl TurnRun {
     /// Continues from a checkpoint, or leaves it to the fallback.
     pub(crate) async fn resume(&self, checkpoint: Checkpoint, ctx: &mut Ctx) -> End {
         if let Some(flow) = self.runtime.flows.get(checkpoint.flow.as_str())
-            && let Some(end) = self.cancelled(flow, &checkpoint.conversation, ctx).await
+            && let Some(end) = self
+                .cancelled(&flow.options_for(&checkpoint.state), &checkpoint.conversation, ctx)
+                .await
         {
             return end;
         }

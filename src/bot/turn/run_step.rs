@@ -207,7 +207,7 @@ impl Scope {
     /// the outbox knows is passed over.
     async fn flush(self: Arc<Self>) -> Result<(), LostReason> {
         let said = self.take_said();
-        match self.commit_said(None, &said).await {
+        match self.commit_said(Vec::new(), &said).await {
             Ok(_) => Ok(()),
             Err(CommitError::Fenced { .. } | CommitError::Superseded { .. }) => {
                 Err(self.check().err().unwrap_or(LostReason::Superseded))

@@ -6,12 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::interrupted::Apart;
+use super::outages::Outages;
+use super::postpone::Postponed;
 use super::step_timer::StepTimer;
 use crate::bot::answers::AnswerOptions;
 use crate::bot::conversation::flow::AnyFlow;
-use crate::bot::error::RuntimeError;
+use crate::bot::error::{RuntimeError, ServiceDown};
 use crate::bot::handover::Handover;
 use crate::bot::hooks::AnyHook;
+use crate::bot::overrides::{self, BotOverrides, BotOverridesFn};
 use crate::bot::people::access::Gate;
 use crate::bot::route::Routes;
 use crate::bot::services::Services;
@@ -40,6 +43,21 @@ pub(crate) struct Runtime {
     pub(crate) watch: StepTimer,
     /// Room for messages that processes ended over.
     pub(crate) apart: Apart,
+    pub(crate) overrides: Option<BotOverridesFn>,
+    pub(crate) outages: Outages,
+    pub(crate) postponed: Postponed,
+}
+
+impl Runtime {
+    /// Returns the settings that currently replace the builder's, if the bot has any.
+    pub(crate) fn current_overrides(&self) -> Result<Option<BotOverrides>, ServiceDown> {
+        self.overrides.as_ref().and_then(overrides::read).transpose()
+    }
+
+    pub(crate) fn failure_message(&self) -> Option<Content> {
+        let current = self.current_overrides().ok().flatten();
+        current.and_then(|current| current.failure_message).or_else(|| self.say_on_failure.clone())
+    }
 }
 
 impl Deref for Runtime {

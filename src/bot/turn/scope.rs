@@ -331,13 +331,13 @@ impl Scope {
         })
     }
 
-    /// Commits this much of what was said, ahead of the turn's end, after this write.
+    /// Commits this much of what was said, ahead of the turn's end, after these writes.
     pub(crate) async fn commit_said(
         &self,
-        write: Option<Op>,
+        writes: Vec<Op>,
         said: &[Outgoing],
     ) -> Result<Vec<Revision>, CommitError> {
-        let ops: Vec<Op> = write
+        let ops: Vec<Op> = writes
             .into_iter()
             .chain(self.sends(said.to_vec()))
             .chain(self.sent_write(said))
@@ -546,7 +546,7 @@ impl LentTurn for Scope {
     }
 
     fn calendar(&self) -> Calendar {
-        self.services.calendar.clone()
+        self.current_calendar()
     }
 
     fn knows_flow(&self, name: &str) -> bool {

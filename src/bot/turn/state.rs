@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::postpone::Rerun;
 use super::runtime::Runtime;
 use super::scope::Scope;
 use crate::bot::conversation::checkpoint::Checkpoint;
@@ -49,6 +50,8 @@ pub(crate) struct TurnRun {
     pub(crate) scope: Arc<Scope>,
     /// Which attempt at this message, from 1.
     pub(crate) attempt: u32,
+    /// Present if the message is being retried.
+    pub(crate) rerun: Option<Box<Rerun>>,
     /// Its places among the turns that run; given back where it only waits.
     pub(crate) places: Places,
     /// The messages that this turn's message carries, until a handler or the next message takes them.

@@ -29,10 +29,13 @@ pub(super) struct Stops(Mutex<Found>);
 #[derive(Default)]
 struct Found {
     words: Option<Arc<[String]>>,
+    /// Whether a word in a group chat counts only with a mention of the bot.
+    requires_mention: bool,
     /// The last ticket that was compared with `words`.
     read_to: Option<TicketId>,
     tickets: Vec<TicketId>,
     is_watched: bool,
+    is_reported: bool,
 }
 
 impl Found {
@@ -40,7 +43,9 @@ impl Found {
         let Ok(Journaled { message, gathered: None, .. }) = Journaled::decode(&record.body) else {
             return false;
         };
-        message.kind == KIND_STOP || is_stop_word(self.words.as_deref(), &message)
+        let is_addressed =
+            !self.requires_mention || !message.is_in_group() || message.mentions_bot();
+        message.kind == KIND_STOP || (is_addressed && is_stop_word(self.words.as_deref(), &message))
     }
 }
 
@@ -51,8 +56,9 @@ impl Scope {
     }
 
     /// Sets the words that stop the code that runs next.
-    pub(super) fn set_stop_words(&self, words: &Option<Arc<[String]>>) {
+    pub(super) fn set_stop_words(&self, words: &Option<Arc<[String]>>, requires_mention: bool) {
         let mut found = self.stops.0.lock();
+        found.requires_mention = requires_mention;
         if found.words != *words {
             (found.words, found.read_to) = (words.clone(), None);
         }
@@ -92,20 +98,32 @@ impl Scope {
                 Err(StoreError::Unavailable { .. }) if self.check().is_ok() => {
                     self.services().clock.sleep_until(self.now() + RETRY_WAIT).await;
                 }
-                Err(_) => return false,
+                Err(error) => {
+                    self.report_unreadable_stops(&error);
+                    return false;
+                }
             }
         }
         true
+    }
+
+    /// Logs the error once per turn, because a handler may check for a stop in a loop.
+    fn report_unreadable_stops(&self, error: &StoreError) {
+        // A lost turn is reported elsewhere.
+        if self.check().is_ok() && !std::mem::replace(&mut self.stops.0.lock().is_reported, true) {
+            tracing::warn!(chat = %self.shown(), %error, "failed to check for a stop; the answer continues");
+        }
     }
 
     /// Waits until the user stops this turn. It is cancel-safe.
     pub(crate) async fn stopped(&self) {
         while !self.is_stopped().await {
             let store = &self.services().store;
-            if !self.can_see_queue()
-                || self.check().is_err()
-                || store.wait_for_message(self.chat(), self.stops_read_to()).await.is_err()
-            {
+            if !self.can_see_queue() || self.check().is_err() {
+                return std::future::pending().await;
+            }
+            if let Err(error) = store.wait_for_message(self.chat(), self.stops_read_to()).await {
+                self.report_unreadable_stops(&error);
                 return std::future::pending().await;
             }
         }

@@ -10,7 +10,7 @@ use crate::bot::command::is_typed;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::shown::{CALLBACK, Shown};
 use crate::bot::error::RuntimeError;
-use crate::bot::route::{Route, Routed};
+use crate::bot::route::Routed;
 use crate::bot::services::live_chats::Held;
 use crate::content::Choice;
 use crate::content::taps::{ShownBy, Tap};
@@ -102,7 +102,7 @@ impl TurnRun {
             let is_menu = tap.shown_by == ShownBy::Menu;
             match find_route(ctx, |message| routes.find(message, false)) {
                 // A tap of unknown origin may be on an earlier question, so only a route that names it gets it.
-                Some(routed) if is_menu || routed.route != Route::Any => {
+                Some(routed) if is_menu || !routed.is_fallback() => {
                     return self.aside(found, routed, ctx, held).await;
                 }
                 _ if !is_menu => return self.repeat_question(found, ctx).await,
@@ -129,10 +129,12 @@ impl TurnRun {
     }
 
     /// Returns the tapped title or id if it cancels the open conversation or goes back in it.
-    fn flow_word(&self, found: &OpenConversation, ctx: &Ctx) -> Option<String> {
+    pub(super) fn flow_word(&self, found: &OpenConversation, ctx: &Ctx) -> Option<String> {
         let plan = match found {
-            OpenConversation::Memory(live) => &live.flow.plan,
-            OpenConversation::Stored(stored) => &self.runtime.flows.get(stored.flow.as_str())?.plan,
+            OpenConversation::Memory(live) => live.flow.options(&live.core),
+            OpenConversation::Stored(stored) => {
+                self.runtime.flows.get(stored.flow.as_str())?.options_for(&stored.state)
+            }
             OpenConversation::Nothing | OpenConversation::Garbage(_) => return None,
         };
         let mut texts = [ctx.text().to_owned()].into_iter().chain(callback_id(ctx.message()));

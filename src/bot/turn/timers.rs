@@ -145,7 +145,7 @@ async fn fire(runtime: Arc<Runtime>, timer: Timer) {
                     runtime,
                     turn,
                     message.into(),
-                    (1, Vec::new()),
+                    turn_loop::Attempt::first(),
                     Cause::Timer(timer.number),
                 )
                 .await;

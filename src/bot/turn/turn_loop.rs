@@ -4,10 +4,12 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use futures_util::future::join;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::forward::forward;
 use super::interrupted::{pause, share};
+use super::postpone::Rerun;
 use super::runtime::Runtime;
 use super::scope::{Cause, Scope};
 use super::state::TurnRun;
@@ -19,6 +21,19 @@ use crate::coordinator::{Interruptions, JournaledTurn, Ticket, Turn};
 use crate::store::{Consistency, JournalRecord};
 use crate::task;
 use crate::types::{Message, hidden};
+
+/// An attempt at a message, and the permits that it holds.
+pub(crate) struct Attempt {
+    number: u32,
+    permits: Vec<OwnedSemaphorePermit>,
+    rerun: Option<Box<Rerun>>,
+}
+
+impl Attempt {
+    pub(crate) fn first() -> Self {
+        Self { number: 1, permits: Vec::new(), rerun: None }
+    }
+}
 
 /// Handles journaled messages as their turns are granted, until the bot closes.
 pub(crate) async fn journaled(runtime: Arc<Runtime>) {
@@ -39,12 +54,13 @@ pub(crate) async fn journaled(runtime: Arc<Runtime>) {
         };
         let Some((permit, journaled)) = next else { return };
         runtime.intake.came(journaled.turn.ticket());
-        if journaled.record.attempts > 0 {
-            retry(runtime.clone(), journaled);
+        let postponed = runtime.postponed.take(journaled.turn.ticket());
+        if journaled.record.attempts > 0 || postponed.is_some() {
+            retry(runtime.clone(), journaled, postponed.unwrap_or_default());
             continue;
         }
         let JournaledTurn { turn, record } = journaled;
-        runtime.tasks.spawn(journaled_turn(runtime.clone(), turn, record, vec![permit]));
+        runtime.tasks.spawn(journaled_turn(runtime.clone(), turn, record, vec![permit], None));
     }
 }
 
@@ -53,6 +69,7 @@ async fn journaled_turn(
     turn: Turn,
     record: JournalRecord,
     mut permits: Vec<OwnedSemaphorePermit>,
+    rerun: Option<Box<Rerun>>,
 ) {
     let attempt = record.attempts.saturating_add(1);
     match Journaled::decode(&record.body) {
@@ -70,7 +87,8 @@ async fn journaled_turn(
                 });
             }
             let message = Journaled { message, gathered, retried };
-            work(runtime, turn, message, (attempt, permits), Cause::Journaled).await;
+            let attempt = Attempt { number: attempt, permits, rerun };
+            work(runtime, turn, message, attempt, Cause::Journaled).await;
         }
         Err(error) => {
             let why = error.to_string();
@@ -91,7 +109,7 @@ pub(crate) async fn ticketed(runtime: Arc<Runtime>, mut ticket: Ticket, message:
         turn = runtime.coordinator.wait_turn(&mut ticket, until) => turn,
     };
     match turn {
-        Ok(turn) => work(runtime, turn, message.into(), (1, Vec::new()), Cause::Message).await,
+        Ok(turn) => work(runtime, turn, message.into(), Attempt::first(), Cause::Message).await,
         // The dropped ticket is withdrawn (guarantee B4).
         Err(error) => {
             runtime.intake.forget(&message);
@@ -105,20 +123,22 @@ pub(crate) async fn work(
     runtime: Arc<Runtime>,
     turn: Turn,
     Journaled { message, gathered, retried }: Journaled,
-    (attempt, permits): (u32, Vec<OwnedSemaphorePermit>),
+    Attempt { number: attempt, permits, rerun }: Attempt,
     cause: Cause,
 ) {
     let (services, began) = (runtime.services.clone(), runtime.clock.now());
     let _at_work = services.drain.handles(&message.chat.channel);
     let mut held = runtime.chats.hold(&message.chat, began).await;
-    let scope = Scope::new(services.clone(), turn, message, cause, attempt, retried);
-    let run =
-        TurnRun { runtime, scope, attempt, places: permits.into(), gathered: gathered.into() };
+    // The author's code sees a crash of its service as an attempt.
+    let shown = attempt.saturating_add(rerun.as_ref().map_or(0, |rerun| rerun.crashes));
+    let scope = Scope::new(services.clone(), turn, message, cause, shown, retried);
+    let (places, gathered) = (permits.into(), gathered.into());
+    let run = TurnRun { runtime, scope, attempt, rerun, places, gathered };
     tokio::select! {
         biased;
         () = run.run(&mut held) => {}
         never = run.scope.repeat_typing() => match never {},
-        never = make_room_once_streaming(&run), if attempt > 1 => match never {},
+        never = make_room_once_streaming(&run), if shown > 1 => match never {},
     }
     drop(run);
     let now = services.clock.now();
@@ -135,7 +155,7 @@ async fn make_room_once_streaming(run: &TurnRun) -> Infallible {
 }
 
 /// Handles a message again when its time has come, or abandons it if crashes have used up its attempts.
-fn retry(runtime: Arc<Runtime>, journaled: JournaledTurn) {
+fn retry(runtime: Arc<Runtime>, journaled: JournaledTurn, mut rerun: Rerun) {
     let JournaledTurn { turn, record } = journaled;
     let known = runtime.coordinator.interruptions(&turn);
     if let Some(Interruptions { times, left }) = known {
@@ -146,6 +166,7 @@ fn retry(runtime: Arc<Runtime>, journaled: JournaledTurn) {
             return runtime.events.error(Some(chat), error);
         }
         match times {
+            _ if rerun.outage.is_some() => {}
             1 => tracing::debug!(%chat, %id, "retrying a message interrupted by a process exit"),
             _ => tracing::warn!(
                 chat = %hidden(&chat), %id, times, left, pause = ?pause(times),
@@ -159,10 +180,14 @@ fn retry(runtime: Arc<Runtime>, journaled: JournaledTurn) {
             biased;
             _ = turn.lost() => return,
             () = runtime.reached(Phase::Closing) => None,
-            begun = begin(&runtime, &turn, known) => begun,
+            begun = begin(&runtime, &turn, known, &mut rerun) => begun,
         };
-        let Some(permits) = begun else { return forward(&runtime, turn).await };
-        runtime.tasks.spawn(journaled_turn(runtime.clone(), turn, record, permits));
+        let Some(permits) = begun else {
+            drop(rerun);
+            return forward(&runtime, turn).await;
+        };
+        let rerun = Some(Box::new(rerun));
+        runtime.tasks.spawn(journaled_turn(runtime.clone(), turn, record, permits, rerun));
     });
 }
 
@@ -171,17 +196,29 @@ async fn begin(
     runtime: &Runtime,
     turn: &Turn,
     known: Option<Interruptions>,
+    rerun: &mut Rerun,
 ) -> Option<Vec<OwnedSemaphorePermit>> {
     let how =
         if runtime.fenced_store { Consistency::Under(turn) } else { Consistency::Linearizable };
-    retry_delay::wait(runtime, &retry_delay::of_message(turn.ticket()), how).await;
+    let delay = retry_delay::of_message(turn.ticket());
+    join(retry_delay::wait(runtime, &delay, how), rerun.load(runtime, turn)).await;
+    let crashed =
+        (rerun.crashes > 0).then_some(Interruptions { times: rerun.crashes, left: u32::MAX });
+    let interruptions = || known.into_iter().chain(crashed);
+    if let Some(outage) = &rerun.outage {
+        outage.wait(&*runtime.clock).await;
+    } else if let Some(pause) = interruptions().map(|known| pause(known.times)).max() {
+        runtime.clock.sleep_until(runtime.clock.now() + pause).await;
+    }
     // Neither semaphore is ever closed.
-    let Some(known) = known else {
-        return Some(vec![runtime.turns.clone().acquire_owned().await.ok()?]);
-    };
-    runtime.clock.sleep_until(runtime.clock.now() + pause(known.times)).await;
-    let room = runtime.apart.room.clone().acquire_many_owned(share(known)).await.ok()?;
-    let permit = runtime.turns.clone().acquire_owned().await.ok()?;
-    runtime.coordinator.begin(turn).await.ok()?;
-    Some(vec![room, permit])
+    let mut permits = Vec::new();
+    if let Some(share) = interruptions().map(share).max() {
+        permits.push(runtime.apart.room.clone().acquire_many_owned(share).await.ok()?);
+    }
+    rerun.isolate(runtime).await;
+    permits.push(runtime.turns.clone().acquire_owned().await.ok()?);
+    if known.is_some() {
+        runtime.coordinator.begin(turn).await.ok()?;
+    }
+    Some(permits)
 }

@@ -121,7 +121,7 @@ impl TurnRun {
             Due::IdleEnd(text) => Some(text),
             Due::Over => {
                 let flow = self.runtime.flows.get(stored.flow.as_str());
-                flow.and_then(|flow| flow.plan.timeout_text.clone())
+                flow.and_then(|flow| flow.options_for(&stored.state).timeout_text.clone())
             }
         };
         if let Some(text) = last_words {

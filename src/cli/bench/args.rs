@@ -25,6 +25,8 @@ pub(crate) enum Measurement {
     Turns(TurnsArgs),
     /// Measure the cost of recorded calls and of waits with a timeout
     Steps(StepsArgs),
+    /// Compare the throughput and latency of HTTP handlers with those of an in-process handler
+    Handler(HandlerBenchArgs),
     /// Measure the latency, log entries, memory use and failover of streamed answers
     Stream(StreamArgs),
     /// Measure memory use and backup, restore, restart and join times with many chats
@@ -32,6 +34,9 @@ pub(crate) enum Measurement {
     /// Run one node of a benchmark cluster
     #[command(hide = true)]
     Member(Box<MemberArgs>),
+    /// Serve the Rust handler of `bench handler`
+    #[command(hide = true)]
+    Echo,
 }
 
 /// Where figures go.
@@ -178,6 +183,20 @@ pub(crate) struct StepsArgs {
     pub(crate) output: OutputArgs,
 }
 
+/// `bench handler`.
+#[derive(Debug, Args)]
+pub(crate) struct HandlerBenchArgs {
+    /// Also measure this shell command, which must serve a handler that sends one reply to each message; repeat
+    /// the flag for several handlers
+    #[arg(long, value_name = "NAME=COMMAND", value_parser = named_command)]
+    pub(crate) with: Vec<(String, String)>,
+    /// Duration of each measurement in seconds
+    #[arg(long, default_value_t = 8, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=50))]
+    pub(crate) seconds: u32,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
 /// `bench stream`.
 #[derive(Debug, Args)]
 pub(crate) struct StreamArgs {
@@ -248,6 +267,16 @@ fn nodes_of_a_bench(text: &str) -> Result<usize, String> {
         "3" => Ok(3),
         "5" => Ok(5),
         _ => Err("use 3 or 5".to_owned()),
+    }
+}
+
+fn named_command(text: &str) -> Result<(String, String), String> {
+    let is_name = |name: &str| crate::types::Prefix::new(name).is_ok();
+    match text.split_once('=') {
+        Some((name, command)) if is_name(name) && !command.trim().is_empty() => {
+            Ok((name.to_owned(), command.to_owned()))
+        }
+        _ => Err("use a name and a command, such as 'python=python3 bot.py'".to_owned()),
     }
 }
 

@@ -7,9 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::io::Errno;
-use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, test_kill_process};
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::json;
 
 use super::load::Doors;
@@ -434,7 +432,12 @@ impl Group {
     }
 
     /// Kills the processes of a silent host, reconnects it, starts its node, and waits until the cluster is whole.
+    #[cfg(target_os = "linux")]
     pub(crate) async fn reboot(&mut self, node: usize) -> Result<View, Failure> {
+        use rustix::event::{PollFd, PollFlags, Timespec, poll};
+        use rustix::io::Errno;
+        use rustix::process::{PidfdFlags, pidfd_open};
+
         let fault = |error: Errno| other("cannot wait for a node to exit", error);
         // The node is the supervisor's child, so this process cannot reap it.
         let process = pidfd_open(self.members[node].pid()?, PidfdFlags::empty()).map_err(fault)?;
@@ -452,6 +455,11 @@ impl Group {
         self.network.heal()?;
         self.revive_one(node).await?;
         self.well().await
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) async fn reboot(&mut self, _node: usize) -> Result<View, Failure> {
+        Err(super::needs_linux())
     }
 
     /// Starts a node whose process was killed, without waiting for what its supervisor has to tell.

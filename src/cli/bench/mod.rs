@@ -11,6 +11,7 @@
 //! | `webhook` | how soon a message is taken while handlers sleep |
 //! | `turns` | throughput, latency, and where the time of a commit goes |
 //! | `steps` | what recorded calls and waits with a timeout cost |
+//! | `handler` | what an HTTP handler costs, compared with a handler in the node's process |
 //! | `stream` | the latency, log entries, memory and failover of streamed answers |
 //! | `size` | what many chats cost in memory, and in the time of backups, restarts and joins |
 //! | `member` | nothing: it is what the groups of the others are made of |
@@ -51,6 +52,9 @@ pub(crate) fn bench(
     layers: &Layers,
     what: &Measurement,
 ) -> Result<(), Failure> {
+    if !crate::platform::current().supports_benchmarks() {
+        return Err(needs_linux());
+    }
     match what {
         Measurement::Member(args) => member::run(settings, layers, args),
         Measurement::Failover(args) => in_parallel(failover::run(&program()?, args), &args.output),
@@ -65,11 +69,21 @@ pub(crate) fn bench(
         Measurement::Steps(args) => {
             as_a_node(embedded::steps::run(&program()?, settings.tls, args), &args.output)
         }
+        Measurement::Handler(args) => {
+            as_a_node(embedded::handler::run(&program()?, settings.tls, args), &args.output)
+        }
+        Measurement::Echo => call(embedded::handler::serve_echo()),
         Measurement::Stream(args) => as_a_node(stream::run(&program()?, args), &args.output),
         Measurement::Size(args) => {
             as_a_node(embedded::size::run(&program()?, settings.tls, args), &args.output)
         }
     }
+}
+
+fn needs_linux() -> Failure {
+    Failure::Forbidden(
+        "`bench` runs only on Linux; use a Linux machine, virtual machine or container".to_owned(),
+    )
 }
 
 /// Measures with a node in this process, on the runtime that `run` has.

@@ -5,6 +5,7 @@
 //! until the final reply replaces the preview.
 
 use crate::content::Content;
+use crate::types::append_text;
 
 /// The end of a text, from the first block that can still change.
 #[derive(Debug, Default)]
@@ -13,7 +14,7 @@ pub(super) struct Draft(String);
 impl Draft {
     /// Appends `text`. Returns the HTML of the blocks that it completes, and the HTML of the rest.
     pub(super) fn push(&mut self, text: &str) -> (String, String) {
-        self.0.push_str(text);
+        append_text(&mut self.0, text);
         let complete: String = self.0.drain(..last_block(&self.0)).collect();
         let render = |text: &str, parse: fn(&str) -> Content| {
             (!text.is_empty()).then(|| parse(text).to_html()).flatten().unwrap_or_default()

@@ -7,11 +7,13 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
-use axum::http::{HeaderMap, header};
+use axum::extract::{Query, Request, State};
+use axum::http::{HeaderMap, HeaderValue, Version, header};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use axum::routing::post;
 use futures_util::future::join;
+use reqwest::Url;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -33,6 +35,8 @@ use crate::types::{ChatKey, Message, check_key};
 const MESSAGE_BYTES_MAX: usize = 32 << 10;
 /// The memory for uploads in flight.
 const UPLOADS_BYTES_MAX: usize = 64 << 20;
+/// With this many open pages, a node closes the connection of each request.
+const CROWD_PAGES: usize = 100;
 
 struct Input {
     store: Arc<dyn Store>,
@@ -50,6 +54,7 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(
     bot: &Bot,
     channel: &Arc<str>,
     access: ChatAccess,
+    pages: Gate,
 ) -> Option<Router<S>> {
     bot.webhooks().iter().find(|(id, hook)| **id == **channel && hook.serves_page())?;
     let slow_max = (descriptors::Budget::of(descriptors::limit()).public / 16).max(1);
@@ -66,8 +71,22 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(
     let router = Router::new()
         .route("/webchat/messages", post(message))
         .route("/webchat/stop", post(stop))
-        .route("/webchat/files", post(upload));
+        .route("/webchat/files", post(upload))
+        .route_layer(from_fn_with_state(pages, close_if_crowded));
     Some(router.with_state(Arc::new(input)))
+}
+
+/// Closes the request's connection after the response if many pages are open (guarantee AS14).
+///
+/// A browser would keep the connection open beside its event stream. That doubles the memory and the file descriptors
+/// of each visitor, and saves only one handshake for each message that the visitor types.
+async fn close_if_crowded(State(pages): State<Gate>, request: Request, next: Next) -> Response {
+    let closes = request.version() == Version::HTTP_11 && pages.in_flight() >= CROWD_PAGES;
+    let mut response = next.run(request).await;
+    if closes {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
 }
 
 /// Checks that a request may use `chat`. The token is that of the `Authorization` header, or else `token`.
@@ -118,8 +137,19 @@ impl Input {
     /// Adds the type and size of an uploaded file, which the sender is not trusted with.
     async fn describe_upload(&self, message: Message) -> Result<Message, WebhookResponse> {
         let Received::File(mut file) = message.received() else { return Ok(message) };
-        let Some(id) = visitor::uploaded(&file) else { return Ok(message) };
-        let gone = || ErrorBody::new("no_file", "the file does not exist; upload it again").at(400);
+        let gone = || {
+            let why = "`media.id` does not name an uploaded file; upload the file with \
+                       POST /webchat/files, and use the `id` in the response";
+            ErrorBody::new("no_file", why).at(400)
+        };
+        let Some(id) = visitor::uploaded(&file) else {
+            // The provider decides whether it downloads from a URL.
+            return if Url::parse(&file.id).is_ok_and(|url| url.has_host()) {
+                Ok(message)
+            } else {
+                Err(gone())
+            };
+        };
         let bytes = self.store.file(id).await.map_err(retry_later)?.ok_or_else(gone)?;
         let mime = mime_of(&bytes);
         file.kind = match mime.split_once('/') {

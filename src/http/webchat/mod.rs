@@ -174,7 +174,8 @@ fn routes<S: Clone + Send + Sync + 'static>(mut chat: Chat, bot: Option<&Bot>) -
     if chat.access == ChatAccess::Off {
         return Router::new();
     }
-    let input = bot.and_then(|bot| input::router(bot, &chat.channel, chat.access));
+    let input =
+        bot.and_then(|bot| input::router(bot, &chat.channel, chat.access, chat.pages.clone()));
     chat.has_input = input.is_some();
     chat.page = bot.map(Bot::chat_page).cloned().unwrap_or_default();
     chat.stores_conversations = bot.is_some_and(Bot::stores_conversations);

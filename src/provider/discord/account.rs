@@ -43,6 +43,7 @@ pub struct Discord {
     pub(crate) client: ApiClient,
     pub(crate) limits: Arc<Limits>,
     pub(crate) interactions: Arc<Interactions>,
+    pub(crate) roles: Arc<super::mentions::Roles>,
     /// The link of the last run, for what is sent.
     pub(crate) link: Arc<Mutex<Option<Link>>>,
     /// The intents that Discord rejected with a close code that forbids reconnecting, and the reason.
@@ -70,6 +71,7 @@ impl Discord {
             client: ApiClient::new(),
             limits: Arc::default(),
             interactions: Arc::default(),
+            roles: Arc::default(),
             link: Arc::default(),
             rejected: Arc::default(),
         }

@@ -80,7 +80,12 @@ impl Discord {
             "mentions": mentions.filter_map(|user| user.get("id")).collect::<Vec<&Value>>(),
             "content": held.map(|(field, _)| json!({ field: source.get(field) })),
         });
-        Ok(taken.with_received(&received(source, said)))
+        if let Some(roles) = data["mention_roles"].as_array().filter(|roles| !roles.is_empty()) {
+            taken.extra["mention_roles"] = json!(roles);
+        }
+        let is_in_guild = taken.chat.participant.is_some();
+        let taken = taken.with_received(&received(source, said)).in_group(is_in_guild);
+        Ok(self.with_user_mention(taken, data))
     }
 
     /// A command, a button, a form.
@@ -120,7 +125,9 @@ impl Discord {
             let choice = Choice::new(taken.text.clone(), title);
             taken = taken.with_received(&Received::Choice(choice));
         }
-        Ok(taken)
+        // Discord sends an interaction only to the bot that it is for.
+        let is_in_guild = taken.chat.participant.is_some();
+        Ok(taken.in_group(is_in_guild).with_mention(is_in_guild && kind != "callback"))
     }
 
     /// The channel; in a guild, with who speaks in it.

@@ -18,11 +18,13 @@ use super::event::Unpacked;
 use super::pace::{Identified, LastIdentify, Left};
 use super::rest;
 use super::session::{Dispatch, RESUMES_MAX, Session, State};
-use super::socket::{Received, Socket, SocketError};
 use crate::provider::batch::{BadItem, Batch};
 use crate::provider::link::{Link, Notice};
+use crate::provider::websocket::{Received, Socket, SocketError};
 use crate::provider::{Closed, DeliverError, ProviderError};
 
+/// A close code under which Discord keeps the session, unlike 1000 and 1001.
+const KEEPS_SESSION: u16 = 4_000;
 /// Between two connections, at first and at most.
 const TROUBLE_WAIT: Duration = Duration::from_millis(250);
 const TROUBLE_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -174,7 +176,7 @@ impl<'a> Gateway<'a> {
         match self.enter(state).await {
             Ok((mut socket, every)) => {
                 let end = self.listen(&mut socket, every, state).await;
-                socket.close().await;
+                socket.close(KEEPS_SESSION).await;
                 end
             }
             Err(end) => end,
@@ -222,7 +224,8 @@ impl<'a> Gateway<'a> {
         reached: &mut bool,
     ) -> Result<(Socket, Duration), End> {
         let plain = self.discord.base_url.starts_with("http://");
-        let mut socket = Socket::open(url, plain).await?;
+        let url = format!("{}/?v=10&encoding=json", url.trim_end_matches('/'));
+        let mut socket = Socket::open(&url, plain).await?;
         let hello = match socket.first().await? {
             Received::Payload(payload) if payload["op"] == 10 => payload,
             Received::Payload(payload) if payload["op"] == 7 => {
@@ -268,7 +271,7 @@ impl<'a> Gateway<'a> {
             };
             let payload = match said {
                 Ok(Received::Payload(payload)) => payload,
-                Ok(Received::Foreign) => {
+                Ok(Received::Invalid) => {
                     self.bad("frame", "invalid JSON");
                     continue;
                 }
@@ -384,12 +387,13 @@ impl<'a> Gateway<'a> {
     /// Journals messages and moves past them, in one commit.
     async fn take(
         &self,
-        batch: Batch,
+        mut batch: Batch,
         asked: Vec<StoredInteraction>,
         session: Session,
     ) -> Result<Session, DeliverError> {
         let Discord { id, .. } = self.discord;
         let cursor = session.encode();
+        self.discord.add_role_mentions(&mut batch.messages).await;
         loop {
             let taken = async {
                 // First: one that is noted and not journaled comes again and changes nothing.

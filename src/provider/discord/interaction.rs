@@ -59,7 +59,7 @@ impl Discord {
                     Err(RestError::Wait(wait)) => tokio::time::sleep(wait).await,
                     Err(
                         RestError::ApiClient(_)
-                        | RestError::Foreign(_)
+                        | RestError::Unexpected(_)
                         | RestError::Said { status: 500.., .. },
                     ) => tokio::time::sleep(ACKNOWLEDGE_PAUSE).await,
                     Err(fault) => {

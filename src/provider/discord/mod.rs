@@ -52,14 +52,12 @@ pub(crate) mod event;
 pub(crate) mod gateway;
 pub(crate) mod interaction;
 pub(crate) mod limits;
+mod mentions;
 pub(crate) mod pace;
 pub(crate) mod rest;
 mod rules;
 pub(crate) mod send;
 pub(crate) mod session;
-pub(crate) mod socket;
-
-use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -67,7 +65,7 @@ use bytes::Bytes;
 use super::link::Link;
 use super::{
     Capabilities, Closed, Delivery, FileError, Gesture, Pace, Provider, ProviderError, Rate,
-    SendError, SendLease, SentId, Webhook,
+    SendError, SendLease, SentId,
 };
 use crate::content::{Content, File, Platform};
 use crate::types::{ChatKey, Message};
@@ -189,9 +187,5 @@ impl Provider for Discord {
         use super::StoredRows;
         // An interaction's row holds only a token, which expires after 15 minutes.
         const { &[StoredRows::account("identified"), StoredRows::account("interaction:")] }
-    }
-
-    fn webhook(&self) -> Option<Arc<dyn Webhook>> {
-        None
     }
 }

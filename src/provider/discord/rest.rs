@@ -10,8 +10,7 @@ use sha2::{Digest, Sha256};
 use super::account::Discord;
 use super::send::{body, payload};
 use crate::content::Content;
-use crate::provider::api_client::{Foreign, OutwardError};
-use crate::provider::form::Payload;
+use crate::provider::api_client::{Payload, RequestError, UnexpectedResponse};
 use crate::provider::{Delivery, Gesture, SendError, SentId};
 use crate::types::Message;
 
@@ -43,7 +42,7 @@ enum Part {
 pub(crate) enum RestError {
     /// No answer came.
     #[error(transparent)]
-    ApiClient(#[from] OutwardError),
+    ApiClient(#[from] RequestError),
     /// It is to be made again, and later.
     #[error("rate limited; retry in {0:?}")]
     Wait(Duration),
@@ -52,7 +51,7 @@ pub(crate) enum RestError {
     Said { status: u16, code: u64, said: String },
     /// What answered was not Discord.
     #[error(transparent)]
-    Foreign(#[from] Foreign),
+    Unexpected(#[from] UnexpectedResponse),
 }
 
 /// What a call counts towards.
@@ -88,7 +87,7 @@ impl Discord {
         if (200..300).contains(&answer.status) {
             // Some calls are answered with nothing.
             return match said.is_null() && !answer.body.is_empty() {
-                true => Err(answer.foreign().into()),
+                true => Err(answer.unexpected().into()),
                 false => Ok(said),
             };
         }
@@ -96,7 +95,7 @@ impl Discord {
         let code = said.get("code").and_then(Value::as_u64);
         if text.is_none() && code.is_none() {
             // A proxy's page, or what shuts out whole addresses: no word of what was asked.
-            return Err(answer.foreign().into());
+            return Err(answer.unexpected().into());
         }
         Err(RestError::Said {
             status: answer.status,
@@ -221,7 +220,7 @@ pub(crate) fn send_error(fault: RestError) -> SendError {
         RestError::Said { code, .. } if PASSES.contains(&code) => SendError::Transport { why },
         // The message may have been made. Where it is sent again soon, it is under the same nonce.
         RestError::Said { status: 500.., .. } => SendError::OutcomeUnknown { why },
-        RestError::Foreign(answer) => answer.into(),
+        RestError::Unexpected(answer) => answer.into(),
         RestError::Said { .. } => SendError::Refused { why },
     }
 }

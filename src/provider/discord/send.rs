@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::rules::DiscordRules;
-use crate::content::{Bound, Button, Content, Kind, MEDIA, Platform, Unit};
-use crate::provider::form::{Form, Payload};
+use crate::content::{Bound, Button, Content, Kind, Platform, Unit};
+use crate::provider::api_client::{Form, Payload};
 use crate::provider::format;
 
 /// How many buttons stand side by side.
@@ -27,7 +27,7 @@ pub(crate) fn platform() -> Platform {
         .edits()
         // Discord shows the indicator for 10 seconds.
         .typing_interval(Duration::from_secs(8))
-        .files(&MEDIA, 10 << 20)
+        .files(&Kind::MEDIA, 10 << 20)
 }
 
 /// What a request carries: the message, with its file where it has one.

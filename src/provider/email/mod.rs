@@ -49,7 +49,6 @@ pub(crate) mod server;
 mod smtp_errors;
 pub(crate) mod thread;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -58,9 +57,9 @@ use bytes::Bytes;
 use super::link::Link;
 use super::{
     Capabilities, Closed, Delivery, FileError, Pace, Provider, ProviderError, SendError, SendLease,
-    SentId, Webhook,
+    SentId,
 };
-use crate::content::{Content, File, Kind, MEDIA, Platform};
+use crate::content::{Content, File, Kind, Platform};
 use crate::types::ChatKey;
 
 pub use account::{AddressError, Email, Ingested};
@@ -104,7 +103,7 @@ impl Provider for Email {
 
     fn platform(&self) -> Platform {
         // A third more on the way; most servers take 25 MB.
-        Platform::text_only("email").native(&[Kind::Markup]).files(&MEDIA, 18 << 20)
+        Platform::text_only("email").native(&[Kind::Markup]).files(&Kind::MEDIA, 18 << 20)
     }
 
     async fn send_content(
@@ -140,9 +139,5 @@ impl Provider for Email {
 
     fn stored_rows(&self) -> &'static [super::StoredRows] {
         thread::ROWS
-    }
-
-    fn webhook(&self) -> Option<Arc<dyn Webhook>> {
-        None
     }
 }

@@ -8,7 +8,6 @@ use crate::content::Run;
 const BACKTICK: &str = "\u{2cb}";
 
 /// If `breaks_urls`, a URL that is not a link gets a similar character for a slash, so that Discord shows no preview of it.
-#[cfg(feature = "discord")]
 pub(super) fn discord(runs: &[Run], breaks_urls: bool) -> Vec<Run> {
     let mut shown = Vec::with_capacity(runs.len());
     let mut starts_line = true;
@@ -30,7 +29,6 @@ pub(super) fn discord(runs: &[Run], breaks_urls: bool) -> Vec<Run> {
     shown
 }
 
-#[cfg(any(feature = "meta", feature = "whatsapp-web"))]
 pub(super) fn whatsapp(runs: &[Run]) -> Vec<Run> {
     let mut runs = with_markup(runs, "~");
     for n in 0..runs.len() {
@@ -58,7 +56,7 @@ pub(super) fn whatsapp(runs: &[Run]) -> Vec<Run> {
 
 /// Replaces the fallback runs with the markup of quotes and strikethrough. A part that starts in the middle of either
 /// has no fallback run there.
-fn with_markup(runs: &[Run], tildes: &str) -> Vec<Run> {
+pub(crate) fn with_markup(runs: &[Run], tildes: &str) -> Vec<Run> {
     let mut shown: Vec<Run> = Vec::with_capacity(runs.len());
     let (mut starts_line, mut is_struck) = (true, false);
     for run in runs.iter().filter(|run| !run.fallback) {

@@ -10,7 +10,7 @@ use super::rules::upload_type;
 use super::send::attachment;
 use super::{Meta, Surface, Token};
 use crate::content::{Content, File};
-use crate::provider::form::Form;
+use crate::provider::api_client::Form;
 use crate::provider::{FileError, SendError};
 use crate::types::ChatKey;
 

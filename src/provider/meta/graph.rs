@@ -77,7 +77,7 @@ impl Meta {
             self.unexplained.succeeded(account, user);
             let id = said.pointer("/messages/0/id").or_else(|| said.get("message_id"));
             let id = id.and_then(Value::as_str).filter(|id| !id.is_empty());
-            return id.map(|id| SentId(id.to_owned())).ok_or_else(|| answer.foreign().into());
+            return id.map(|id| SentId(id.to_owned())).ok_or_else(|| answer.unexpected().into());
         }
         let code = |at: &str| said.pointer(at).and_then(Value::as_u64).unwrap_or_default();
         if (code("/error/code"), code("/error/error_subcode")) == SENT {
@@ -127,7 +127,7 @@ pub(crate) fn fault(answer: &ApiResponse, said: &Value) -> SendError {
     let transient = error.get("is_transient").and_then(Value::as_bool) == Some(true);
     match answer.status {
         _ if PASSES.contains(&code) || transient => SendError::Transport { why },
-        _ if error.is_null() => answer.foreign().into(),
+        _ if error.is_null() => answer.unexpected().into(),
         _ if UNREACHABLE.contains(&(code, subcode)) => SendError::Refused { why },
         _ if is_access(code) => {
             let why =

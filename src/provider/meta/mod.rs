@@ -50,8 +50,8 @@ use super::signature::Secret;
 use super::webhook::form_pairs;
 use super::webhook::post::{ErrorBody, decode, unavailable};
 use super::{
-    Capabilities, Closed, Delivery, FileError, Gesture, Pace, Provider, ProviderError, SendError,
-    SendLease, SentId, Webhook, WebhookRequest, WebhookResponse,
+    Delivery, FileError, Gesture, Pace, Provider, SendError, SendLease, SentId, Webhook,
+    WebhookRequest, WebhookResponse,
 };
 use crate::content::{Content, File, Platform};
 use crate::store::Store;
@@ -192,8 +192,8 @@ impl Meta {
         link: &Link,
         store: &dyn Store,
     ) -> WebhookResponse {
-        let header = request.headers.iter().find(|(name, _)| name == "x-hub-signature-256");
-        if !header.is_some_and(|(_, value)| self.app_secret.signed(&request.body, value)) {
+        let header = request.header("x-hub-signature-256");
+        if !header.is_some_and(|value| self.app_secret.signed(&request.body, value)) {
             return ErrorBody::new(
                 "bad_signature",
                 "missing or invalid X-Hub-Signature-256; check the app secret",
@@ -220,19 +220,10 @@ impl Provider for Meta {
         &self.id
     }
 
-    fn capabilities(&self) -> Capabilities {
-        Capabilities { exclusive_session: false, listed: 0, sends: true }
-    }
-
     fn validate(&self) -> Result<(), String> {
         super::require_secret("app_secret", &self.app_secret.text())?;
         super::require_secret("verify_token", &self.verify_token.text())?;
         self.accounts.values().try_for_each(|token| super::require_secret("access_token", &token.0))
-    }
-
-    async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
-        link.closing().await;
-        Ok(Closed::Asked)
     }
 
     async fn send(&self, delivery: &Delivery) -> Result<SentId, SendError> {

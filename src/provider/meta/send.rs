@@ -6,9 +6,7 @@ use serde_json::{Value, json};
 
 use super::Surface;
 use super::rules::{BUTTON, DESCRIPTION, InstagramRules, MessengerRules, TITLE, WhatsAppRules};
-use crate::content::{
-    Button, Content, Kind, List, MEDIA, Media, MediaKind, Platform, Section, Unit,
-};
+use crate::content::{Button, Content, Kind, List, Media, MediaKind, Platform, Section, Unit};
 use crate::provider::{Delivery, Gesture, format};
 use crate::types::Message;
 
@@ -66,16 +64,16 @@ impl Surface {
                     Kind::Quote,
                     Kind::Native,
                 ])
-                .without_caption(&MEDIA)
+                .without_caption(&Kind::MEDIA)
                 .buttons(13, BUTTON)
-                .files(&MEDIA, 25 << 20),
+                .files(&Kind::MEDIA, 25 << 20),
             Self::Instagram => Platform::text_only("Instagram")
                 .typing_interval(TYPING_INTERVAL)
                 .echoes_button_ids()
                 .rules(&InstagramRules)
                 .text_max(1_000, Unit::Bytes)
                 .native(&[Kind::Photo, Kind::Video, Kind::Audio, Kind::Voice, Kind::Native])
-                .without_caption(&MEDIA)
+                .without_caption(&Kind::MEDIA)
                 .buttons(13, BUTTON),
         }
     }

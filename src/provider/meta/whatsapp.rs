@@ -111,7 +111,18 @@ impl Unpacking<'_> {
             "in_reply_to": message.get("context").and_then(|context| context.get("id")),
             "content": if kind == "text" { &Value::Null } else { part },
         });
-        self.batch.messages.push(taken.with_received(&received(kind, part)));
+        let mut taken = taken.with_received(&received(kind, part));
+        if taken.chat.participant.is_some() {
+            // The webhook has no list of mentions, so the number is looked for in the text.
+            let own = digits(text(&value["metadata"], "display_phone_number").unwrap_or_default());
+            let replies_to = text(&message["context"], "from").map(digits);
+            taken = taken.in_group(true);
+            if !own.is_empty() {
+                taken = taken.with_mention(replies_to.as_ref() == Some(&own));
+                taken = taken.with_bot_name(&format!("@{own}")).with_bot_name(&format!("@+{own}"));
+            }
+        }
+        self.batch.messages.push(taken);
     }
 
     /// A user has another number, or another id.

@@ -166,12 +166,12 @@ impl Telegram {
         Ok(())
     }
 
-    /// Waits for the bot's username if one of `updates` is a command that names a bot. After an
+    /// Waits for the bot's username if one of `updates` has a command or mention that may name it. After an
     /// error, the updates must be redelivered.
     pub(crate) async fn require_name(&self, updates: &[Value]) -> Result<(), String> {
         let names_bot = |update: &Value| {
             let message = update.get("message").or_else(|| update.get("channel_post"));
-            message.and_then(addressee).is_some()
+            message.is_some_and(super::entities::needs_name)
         };
         if self.name.get().is_some() || !updates.iter().any(names_bot) {
             return Ok(());
@@ -181,7 +181,7 @@ impl Telegram {
             Ok(()) | Err(BotApiError::Said { code: 400 | 404, .. }) => Ok(()),
             Err(fault) => {
                 let why = format!("failed to get the bot's username: {fault}");
-                tracing::warn!(provider = %self.id, %why, "cannot handle commands until the bot's username is known; retrying");
+                tracing::warn!(provider = %self.id, %why, "cannot handle commands and mentions until the bot's username is known; retrying");
                 Err(why)
             }
         }

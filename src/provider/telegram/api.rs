@@ -7,8 +7,7 @@ use serde_json::Value;
 
 use super::account::Telegram;
 use crate::provider::SendError;
-use crate::provider::api_client::{Foreign, OutwardError};
-use crate::provider::form::Payload;
+use crate::provider::api_client::{Payload, RequestError, UnexpectedResponse};
 
 /// The longest a call may take that does not wait for updates. A message knows no id of its own: sent
 /// again, it is there twice.
@@ -21,7 +20,7 @@ const RETRY_MAX: Duration = Duration::from_secs(3_600);
 pub(crate) enum BotApiError {
     /// No answer came.
     #[error(transparent)]
-    ApiClient(#[from] OutwardError),
+    ApiClient(#[from] RequestError),
     /// Telegram said no.
     #[error("{code}: {said}")]
     Said {
@@ -34,7 +33,7 @@ pub(crate) enum BotApiError {
     },
     /// What answered was not Telegram.
     #[error(transparent)]
-    Foreign(#[from] Foreign),
+    Unexpected(#[from] UnexpectedResponse),
 }
 
 impl Telegram {
@@ -62,7 +61,7 @@ impl Telegram {
                     moved_to: parameter("migrate_to_chat_id").and_then(Value::as_i64),
                 })
             }
-            None => Err(answer.foreign().into()),
+            None => Err(answer.unexpected().into()),
         }
     }
 }
@@ -70,7 +69,7 @@ impl Telegram {
 pub(crate) fn send_error(fault: BotApiError) -> SendError {
     match fault {
         BotApiError::ApiClient(error) => error.into(),
-        BotApiError::Foreign(answer) => answer.into(),
+        BotApiError::Unexpected(answer) => answer.into(),
         BotApiError::Said { retry_after: Some(retry_after), .. } => {
             SendError::RateLimited { retry_after }
         }

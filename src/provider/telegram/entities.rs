@@ -35,6 +35,28 @@ pub fn marked<'a>(text: &'a str, entity: &Value) -> Option<&'a str> {
     text.get(byte_range(text, number("offset")?, number("length")?)?)
 }
 
+/// Returns the text and the entity of each mention and command in a message or its caption.
+pub(super) fn mentions(message: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    let (text, entities) = match message["text"].as_str() {
+        Some(text) => (text, &message["entities"]),
+        None => (message["caption"].as_str().unwrap_or_default(), &message["caption_entities"]),
+    };
+    entities.as_array().into_iter().flatten().filter_map(move |entity| {
+        matches!(entity["type"].as_str()?, "mention" | "text_mention" | "bot_command")
+            .then(|| Some((marked(text, entity)?, entity)))?
+    })
+}
+
+/// Returns `true` if the bot must know its username to tell whether `message` is meant for it.
+pub(super) fn needs_name(message: &Value) -> bool {
+    let has_name = || {
+        mentions(message).any(|(text, _)| text.contains('@'))
+            || message.get("rich_message").is_some()
+    };
+    super::account::addressee(message).is_some()
+        || (message["chat"]["type"] != "private" && has_name())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

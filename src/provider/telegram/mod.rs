@@ -197,10 +197,9 @@ impl Webhook for Telegram {
             )
             .at(404);
         }
-        let shown = |name: &str| request.headers.iter().find(|header| header.0 == name);
-        let shown = shown("x-telegram-bot-api-secret-token");
+        let shown = request.header("x-telegram-bot-api-secret-token");
         let secret = self.webhook.as_ref().map(|(_, secret)| secret);
-        if !secret.is_some_and(|secret| shown.is_some_and(|(_, token)| secret.is(token))) {
+        if !secret.is_some_and(|secret| shown.is_some_and(|token| secret.is(token))) {
             return ErrorBody::new("bad_token", "invalid secret token").at(401);
         }
         match decode::<Value>(&request.body) {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::account::Telegram;
 use super::api::BotApiError;
 use super::update::presses;
-use crate::provider::api_client::Foreign;
+use crate::provider::api_client::UnexpectedResponse;
 use crate::provider::batch::{BadItem, Batch};
 use crate::provider::link::{Link, Notice};
 use crate::provider::{Closed, DeliverError, ProviderError};
@@ -163,7 +163,7 @@ impl Poller<'_> {
         let patience = Duration::from_secs(wait_s) + GRACE;
         match self.telegram.call("getUpdates", Some(&asked), patience).await? {
             Value::Array(updates) => Ok(updates),
-            _ => Err(Foreign::odd("the response contains no list of updates").into()),
+            _ => Err(UnexpectedResponse::new("the response contains no list of updates").into()),
         }
     }
 

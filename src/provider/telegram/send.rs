@@ -8,8 +8,7 @@ use super::reaction;
 use super::rules::TelegramRules;
 use super::topic::Topic;
 use crate::content::{Bound, Button, Content, Kind, Media, MediaKind, Platform, Run, Unit};
-use crate::provider::api_client::Foreign;
-use crate::provider::form::Form;
+use crate::provider::api_client::{Form, UnexpectedResponse};
 use crate::provider::{Delivery, Gesture, SendError, SentId};
 use crate::types::Message;
 
@@ -74,7 +73,7 @@ impl Telegram {
         let message = sent.map_err(send_error)?;
         match message.get("message_id").and_then(Value::as_i64) {
             Some(id) => Ok(SentId(id.to_string())),
-            None => Err(Foreign::odd("the response contains no message id").into()),
+            None => Err(UnexpectedResponse::new("the response contains no message id").into()),
         }
     }
 

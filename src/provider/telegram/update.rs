@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::account::{Telegram, addressee};
 use super::draft::STOPPED;
-use super::entities::marked;
+use super::entities::{marked, mentions};
 use super::rich;
 use super::topic::Topic;
 use crate::content::{Choice, Contact, File, Location, MediaKind, Received};
@@ -72,8 +72,44 @@ impl Telegram {
 
     /// Whether this bot itself wrote it.
     fn is_own(&self, message: &Value) -> bool {
+        self.is_own_user(&message["from"])
+    }
+
+    fn is_own_user(&self, user: &Value) -> bool {
         let own = self.token.split(':').next().and_then(|id| id.parse::<i64>().ok());
-        own.is_some() && message.pointer("/from/id").and_then(Value::as_i64) == own
+        own.is_some() && user["id"].as_i64() == own
+    }
+
+    /// Records whether `source` is from a group, and whether it mentions the bot or replies to it.
+    fn with_addressing(&self, message: Message, source: &Value) -> Message {
+        if message.chat.participant.is_none() && source["chat"]["type"] != "channel" {
+            return message;
+        }
+        // A message in a topic that replies to nothing is reported as a reply to the topic's creation.
+        let replied = &source["reply_to_message"];
+        let is_reply = self.is_own(replied) && replied.get("forum_topic_created").is_none();
+        let mut message = message.in_group(true).with_mention(is_reply);
+        if source.get("forward_origin").is_some() {
+            return message;
+        }
+        let own = self.name.get();
+        for (text, entity) in mentions(source) {
+            let name = text.rsplit_once('@').map(|(_, name)| name);
+            let is_own = match entity.get("user") {
+                Some(user) => self.is_own_user(user),
+                None => name.zip(own).is_some_and(|(name, own)| name.eq_ignore_ascii_case(own)),
+            };
+            if is_own {
+                message = message.with_mention(true);
+                if entity["type"] != "bot_command" {
+                    message = message.with_bot_name(text);
+                }
+            }
+        }
+        match own.filter(|_| source.get("rich_message").is_some()) {
+            Some(own) => message.with_bot_name(&format!("@{own}")),
+            None => message,
+        }
     }
 
     /// Why nobody who speaks to this bot said it.
@@ -144,7 +180,7 @@ impl Telegram {
             None if !rich.is_empty() => Received::Text,
             None => received(message),
         };
-        Ok(taken.with_received(&received))
+        Ok(self.with_addressing(taken.with_received(&received), message))
     }
 
     /// A button was pressed.
@@ -162,7 +198,8 @@ impl Telegram {
             "message_id": message.get("message_id"),
             "name": callback.pointer("/from/first_name"),
         });
-        Ok(taken.with_received(&Received::Choice(Choice::new(data, title))))
+        let is_in_group = taken.chat.participant.is_some() || message["chat"]["type"] == "channel";
+        Ok(taken.with_received(&Received::Choice(Choice::new(data, title))).in_group(is_in_group))
     }
 
     /// Tells Telegram that presses were heard, so that the buttons stop to wait. Whether that arrives

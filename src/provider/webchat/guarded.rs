@@ -1,22 +1,15 @@
 //! The chat page's provider with a chosen [`ChatAccess`], and the routes of its webhook.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use async_trait::async_trait;
 
 use super::identity::{self, Grant};
-use super::{CHANNEL, Webchat, previews};
-use crate::content::Platform;
+use super::{CHANNEL, Webchat};
 use crate::provider::reply::FILES;
 use crate::provider::webhook::files;
 use crate::provider::webhook::post::{ErrorBody, json, take_post_if};
-use crate::provider::{
-    Capabilities, Closed, Delivery, Link, Preview, Provider, ProviderError, SendError, SentId,
-    Webhook, WebhookRequest, WebhookResponse,
-};
+use crate::provider::{Link, Webhook, WebhookRequest, WebhookResponse};
 use crate::store::Store;
-use crate::types::{ChatAccess, ChatKey};
+use crate::types::ChatAccess;
 
 /// The chat page's provider, as returned by [`Webchat::with_access`].
 #[derive(Debug, Clone, Copy)]
@@ -39,42 +32,6 @@ impl Webchat {
     /// ```
     pub fn with_access(access: ChatAccess) -> GuardedWebchat {
         GuardedWebchat(access)
-    }
-}
-
-#[async_trait]
-impl Provider for GuardedWebchat {
-    fn id(&self) -> &str {
-        CHANNEL
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        Webchat.capabilities()
-    }
-
-    async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
-        Webchat.run(link).await
-    }
-
-    async fn send(&self, delivery: &Delivery) -> Result<SentId, SendError> {
-        Webchat.send(delivery).await
-    }
-
-    fn platform(&self) -> Platform {
-        Webchat.platform()
-    }
-
-    fn preview_interval(&self, _chat: &ChatKey) -> Option<Duration> {
-        Some(previews::INTERVAL)
-    }
-
-    async fn preview(&self, preview: &Preview<'_>) -> Result<(), SendError> {
-        previews::publish(preview);
-        Ok(())
-    }
-
-    fn webhook(&self) -> Option<Arc<dyn Webhook>> {
-        Some(Arc::new(*self))
     }
 }
 

@@ -15,13 +15,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 
 use super::link::Link;
 use super::{
-    Capabilities, Closed, Delivery, Preview, Provider, ProviderError, SendError, SentId, Webhook,
+    Capabilities, Delivery, FileError, Preview, Provider, SendError, SentId, Webhook,
     WebhookRequest, WebhookResponse,
 };
-use crate::content::Platform;
+use crate::content::{File, Platform};
 use crate::store::Store;
 use crate::types::{ChatAccess, ChatKey};
 
@@ -44,43 +45,58 @@ pub fn room(chat: &str) -> String {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Webchat;
 
-#[async_trait]
-impl Provider for Webchat {
-    fn id(&self) -> &str {
-        CHANNEL
-    }
+/// The two providers of the chat page differ only in their webhooks.
+macro_rules! impl_provider {
+    ($page:ty) => {
+        #[async_trait]
+        impl Provider for $page {
+            fn id(&self) -> &str {
+                CHANNEL
+            }
 
-    fn capabilities(&self) -> Capabilities {
-        Capabilities { exclusive_session: false, listed: LISTED, sends: false }
-    }
+            fn capabilities(&self) -> Capabilities {
+                Capabilities { exclusive_session: false, listed: LISTED, sends: false }
+            }
 
-    async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
-        link.closing().await;
-        Ok(Closed::Asked)
-    }
+            async fn send(&self, _delivery: &Delivery) -> Result<SentId, SendError> {
+                // Being listed is being delivered.
+                Ok(SentId::default())
+            }
 
-    async fn send(&self, _delivery: &Delivery) -> Result<SentId, SendError> {
-        // Being listed is being delivered.
-        Ok(SentId::default())
-    }
+            fn platform(&self) -> Platform {
+                Platform::program("the chat page").echoes_button_ids()
+            }
 
-    fn platform(&self) -> Platform {
-        Platform::program("the chat page").echoes_button_ids()
-    }
+            async fn load_file(
+                &self,
+                _chat: &ChatKey,
+                _file: &File,
+                _bytes_max: u64,
+            ) -> Result<Bytes, FileError> {
+                // The bot loads uploads from its store, and asks the provider only for other files.
+                let why = "the attachment was not uploaded on the chat page; the sender must upload \
+                           it with POST /webchat/files";
+                Err(FileError::Unsupported { provider: CHANNEL.to_owned(), why })
+            }
 
-    fn preview_interval(&self, _chat: &ChatKey) -> Option<Duration> {
-        Some(previews::INTERVAL)
-    }
+            fn preview_interval(&self, _chat: &ChatKey) -> Option<Duration> {
+                Some(previews::INTERVAL)
+            }
 
-    async fn preview(&self, preview: &Preview<'_>) -> Result<(), SendError> {
-        previews::publish(preview);
-        Ok(())
-    }
+            async fn preview(&self, preview: &Preview<'_>) -> Result<(), SendError> {
+                previews::publish(preview);
+                Ok(())
+            }
 
-    fn webhook(&self) -> Option<Arc<dyn Webhook>> {
-        Some(Arc::new(*self))
-    }
+            fn webhook(&self) -> Option<Arc<dyn Webhook>> {
+                Some(Arc::new(*self))
+            }
+        }
+    };
 }
+
+impl_provider!(Webchat);
+impl_provider!(GuardedWebchat);
 
 #[async_trait]
 impl Webhook for Webchat {

@@ -125,6 +125,7 @@ pub struct Mapping {
     chat: Path,
     text: Path,
     participant: Option<Path>,
+    bot_names: Vec<String>,
     each: Option<Path>,
     only: Option<(Path, String)>,
     without: Vec<Path>,
@@ -141,6 +142,7 @@ impl Mapping {
             chat,
             text,
             participant: None,
+            bot_names: Vec::new(),
             each: None,
             only: None,
             without: Vec::new(),
@@ -154,6 +156,13 @@ impl Mapping {
     pub fn participant(mut self, path: &str) -> Result<Self, PathError> {
         self.participant = Some(Path::parse(path)?);
         Ok(self)
+    }
+
+    /// Treats a text that contains `name`, such as `@shop`, as a [mention](Message::mentions_bot) of
+    /// the bot. Call this method again to add more spellings.
+    pub fn bot_name(mut self, name: impl Into<String>) -> Self {
+        self.bot_names.push(name.into());
+        self
     }
 
     /// Sets the path of the array that contains the items. The path starts at the root of the
@@ -272,6 +281,12 @@ impl Mapping {
         chat.participant = self.participant.as_ref().and_then(|path| path.text(item));
         let mut message = Message::text(id, chat, text);
         message.extra = item.clone();
+        // The flags would replace an item that is an array.
+        if item.is_object() {
+            let is_in_group = message.chat.participant.is_some();
+            message = message.in_group(is_in_group).with_mention(false);
+            message = self.bot_names.iter().fold(message, |one, name| one.with_bot_name(name));
+        }
         batch.messages.push(message);
     }
 }

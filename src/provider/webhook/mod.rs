@@ -35,9 +35,8 @@ use super::link::Link;
 use super::reply::FILES;
 use super::signature::Secret;
 use super::{
-    BodyStream, Capabilities, Closed, DeliverError, Delivery, FileError, Preview, Provider,
-    ProviderError, ReplyList, SendError, SendLease, SentId, Webhook, WebhookRequest,
-    WebhookResponse,
+    BodyStream, Capabilities, DeliverError, Delivery, FileError, Preview, Provider, ReplyList,
+    SendError, SendLease, SentId, Webhook, WebhookRequest, WebhookResponse,
 };
 use crate::content::{Content, File, Platform};
 use crate::provider::webchat::previews;
@@ -218,11 +217,6 @@ impl Provider for WebhookProvider {
 
     fn validate(&self) -> Result<(), String> {
         self.validate_access()
-    }
-
-    async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
-        link.closing().await;
-        Ok(Closed::Asked)
     }
 
     async fn send(&self, delivery: &Delivery) -> Result<SentId, SendError> {

@@ -10,7 +10,7 @@ use reqwest::{Client, Response, Url, redirect};
 use super::signing;
 use crate::content::Content;
 #[cfg(feature = "tls")]
-use crate::provider::api_client::ApiClient;
+use crate::provider::api_client::{ApiClient, Payload};
 use crate::provider::reply::{FullReply, Reply};
 use crate::provider::signature::Secret;
 use crate::provider::{Delivery, SendError, SentId};
@@ -148,6 +148,7 @@ async fn encrypted(
         let _ = url.set_password(None);
     }
     let headers: Vec<(&str, &str)> = headers.iter().map(|(n, v)| (*n, v.as_str())).collect();
+    let body = Payload::Raw { content_type: "application/json", bytes: body.into() };
     let call = client.call(hyper::Method::POST, url.as_str(), &headers, body, ANSWER_MAX);
     let answer = call.await?;
     match answer.status {

@@ -44,6 +44,11 @@ struct FullPost {
     #[serde(default)]
     lang: Option<String>,
     #[serde(default)]
+    mentions_bot: Option<bool>,
+    /// The bot's name as a mention in the text would spell it.
+    #[serde(default, deserialize_with = "lenient::optional")]
+    bot_name: Option<String>,
+    #[serde(default)]
     choice: Option<PostedChoice>,
     #[serde(default)]
     media: Option<PostedMedia>,
@@ -215,7 +220,12 @@ pub(crate) fn parse_post(channel: &str, body: &[u8]) -> Result<Message, WebhookR
     chat.participant = posted.participant;
     let mut message = Message::text(posted.id, chat, text);
     message.lang = posted.lang;
-    let mut message = message.with_received(&received);
+    let is_in_group = message.chat.participant.is_some();
+    let mut message = message
+        .with_received(&received)
+        .in_group(is_in_group)
+        .with_mention(posted.mentions_bot == Some(true))
+        .with_bot_name(posted.bot_name.as_deref().unwrap_or_default());
     if let Some(token) = question.filter(|token| !token.is_empty()) {
         message = message.with_question(&token);
     }

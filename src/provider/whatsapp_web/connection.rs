@@ -19,7 +19,6 @@ use super::pairing::Pairing;
 use super::socket::{Http, Sockets};
 use super::storage::{Row, Storage};
 use super::{AfterUnlinked, WhatsAppWeb};
-use crate::provider::api_client::ApiClient;
 use crate::provider::batch::BadItem;
 use crate::provider::link::{Link, Notice};
 use crate::provider::{Closed, DeliverError, ProviderError};
@@ -173,10 +172,11 @@ async fn connect(
         seed_msg_secrets_from_history: false,
         ..CacheConfig::default()
     };
+    let http = Http { client: whatsapp.media.clone(), media_url: whatsapp.media_url.clone() };
     let mut building = Bot::builder()
         .with_backend(storage.clone())
         .with_transport_factory(Sockets { url: whatsapp.url.clone() })
-        .with_http_client(Http(ApiClient::new()))
+        .with_http_client(http)
         .with_runtime(TokioRuntime)
         .with_inbound_durability_hook(intake)
         .with_event_handler(ear)

@@ -12,6 +12,7 @@ use whatsapp_rust::wacore_binary::{Jid, JidExt};
 use whatsapp_rust::waproto::whatsapp as wa;
 use whatsapp_rust::{Client, anyhow, async_trait};
 
+use super::mentions;
 use super::storage::{Over, Row, Storage, named};
 use crate::provider::DeliverError;
 use crate::provider::batch::{BadItem, Batch};
@@ -100,6 +101,7 @@ impl Intake {
 
     async fn unpack(&self, client: &Client, messages: &[InboundMessage]) -> anyhow::Result<Batch> {
         let mut batch = Batch::default();
+        let account: Vec<Jid> = client.pn().into_iter().chain(client.lid()).collect();
         for InboundMessage { message, info, .. } in messages {
             let MessageSource { chat, is_from_me, .. } = &info.source;
             if *is_from_me {
@@ -114,11 +116,12 @@ impl Intake {
                 batch.unknown.push("edit".to_owned());
                 continue;
             }
-            match content(message.get_base_message()) {
+            let message = unwrapped(message);
+            match content(message) {
                 Content::Other(kind) => batch.unknown.push(kind.to_owned()),
                 Content::Said(kind, text) => {
                     let key = self.key(client, &info.source, &mut batch).await?;
-                    match said(key, info, message, kind, text) {
+                    match said(key, info, message, kind, text, &account) {
                         Ok(message) => batch.messages.push(message),
                         Err(bad) => batch.bad.push(bad),
                     }
@@ -196,6 +199,7 @@ fn said(
     message: &wa::Message,
     kind: &'static str,
     text: &str,
+    account: &[Jid],
 ) -> Result<Message, BadItem> {
     let id = id(info);
     if id.len() > KEY_BYTES_MAX {
@@ -204,8 +208,7 @@ fn said(
     }
     let mut taken = Message::text(id, chat, text);
     taken.kind = kind.to_owned();
-    let extended = message.get_base_message().extended_text_message.as_option();
-    let context = extended.and_then(|extended| extended.context_info.as_option());
+    let context = mentions::context(message);
     taken.extra = json!({
         "at_ms": info.timestamp.timestamp_millis(),
         "name": info.push_name,
@@ -213,7 +216,34 @@ fn said(
         "sender": info.source.sender.to_non_ad_string(),
         "in_reply_to": context.and_then(|context| context.stanza_id.as_deref()),
     });
-    Ok(taken.with_received(&super::received::of(message.get_base_message())))
+    taken = taken.with_received(&super::received::of(message));
+    if let Some(context) = context {
+        taken = mentions::mark(taken, context, account);
+    }
+    Ok(taken.in_group(info.source.chat.is_group()))
+}
+
+/// The addresses and the id under which WhatsApp delivered a message.
+pub(super) struct Origin<'a> {
+    pub(super) chat: Jid,
+    pub(super) sender: Jid,
+    pub(super) id: &'a str,
+}
+
+impl<'a> Origin<'a> {
+    /// Returns `None` for a message that did not come from WhatsApp.
+    pub(super) fn of(message: &'a Message) -> Option<Self> {
+        let sender = message.extra["sender"].as_str()?.parse().ok()?;
+        let chat = message.id.split_once('/')?.0.parse().ok()?;
+        Some(Self { chat, sender, id: message.extra["message_id"].as_str()? })
+    }
+}
+
+/// Removes a message's wrappers. The client leaves the one around a message that mentions a group.
+fn unwrapped(message: &wa::Message) -> &wa::Message {
+    let base = message.get_base_message();
+    let inner = base.group_mentioned_message.as_option().and_then(|one| one.message.as_option());
+    inner.map_or(base, MessageExt::get_base_message)
 }
 
 fn content(message: &wa::Message) -> Content<'_> {

@@ -51,6 +51,15 @@
 //! new key when its number becomes known or changes. Edits, reactions, poll votes, status posts and
 //! the account's own messages do not start a turn.
 //!
+//! A message [mentions the bot](Message::mentions_bot) if it mentions the account by either address,
+//! or if it replies to one of the account's messages.
+//!
+//! # Sending
+//!
+//! The provider encrypts and uploads images, video, audio, voice messages, documents and stickers
+//! that are given as a path or as bytes. A file given by URL is sent as a link. Typing indicators
+//! and read receipts are supported. Outgoing messages are [rate limited](WhatsAppWeb::per_minute).
+//!
 //! # Linking
 //!
 //! If no session is stored, the elected replica prints a QR code on its terminal, or reports each
@@ -74,17 +83,23 @@
 
 pub(crate) mod account;
 pub(crate) mod connection;
+mod gestures;
 pub(crate) mod inbound;
+mod media;
+mod mentions;
 pub(crate) mod outbound;
 pub(crate) mod pairing;
+mod playback;
 pub(crate) mod protocol;
 mod received;
 pub(crate) mod signal;
 pub(crate) mod socket;
 pub(crate) mod storage;
+mod upload;
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -93,19 +108,21 @@ use whatsapp_rust::wacore::net::WHATSAPP_WEB_WS_URL;
 use super::api_client::ApiClient;
 use super::link::Link;
 use super::{
-    Capabilities, Closed, Delivery, FileError, Provider, ProviderError, SendError, SendLease,
-    SentId, Webhook, format,
+    Capabilities, Closed, Delivery, FileError, Gesture, Pace, Provider, ProviderError, Rate,
+    SendError, SendLease, SentId, Webhook, format,
 };
-use crate::content::{Content, File, Kind, Platform, Unit};
-use crate::types::ChatKey;
+use crate::content::{Content, File, Platform};
+use crate::types::{ChatKey, Message};
 use outbound::Outbound;
 use pairing::OnPairing;
 
 pub use pairing::{Pairing, qr};
 pub use storage::Storage;
 
-/// The longest text that WhatsApp's own clients send.
-const TEXT_MAX: usize = 65_536;
+/// The default rate limit. WhatsApp documents no limits, but bans accounts that send in bulk.
+const PER_MINUTE: u32 = 60;
+/// How many messages can be sent at once after a quiet period.
+const BURST: u32 = 10;
 
 /// What the provider does at startup after the phone has unlinked this device.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -126,11 +143,12 @@ pub enum AfterUnlinked {
 pub struct WhatsAppWeb {
     id: String,
     url: String,
-    media_url: String,
+    media_url: Option<String>,
     media: ApiClient,
     version: Option<(u32, u32, u32)>,
     prekeys: Option<usize>,
     number: Option<String>,
+    per_minute: u32,
     after_unlinked: AfterUnlinked,
     on_pairing: OnPairing,
     outbound: Arc<Outbound>,
@@ -149,11 +167,12 @@ impl WhatsAppWeb {
         Self {
             id: id.into(),
             url: WHATSAPP_WEB_WS_URL.to_owned(),
-            media_url: received::MEDIA_URL.to_owned(),
+            media_url: None,
             media: ApiClient::new(),
             version: None,
             prekeys: None,
             number: None,
+            per_minute: PER_MINUTE,
             after_unlinked: AfterUnlinked::default(),
             on_pairing: Arc::new(pairing::on_terminal),
             outbound: Arc::default(),
@@ -167,11 +186,22 @@ impl WhatsAppWeb {
         self
     }
 
-    /// Sets the URL to download attachments from, overriding WhatsApp's media host. Use it to test
-    /// against a mock.
+    /// Sets the URL for uploading and downloading attachments, overriding WhatsApp's media hosts.
+    /// Use it to test against a mock.
     #[must_use]
     pub fn media_url(mut self, url: impl Into<String>) -> Self {
-        self.media_url = url.into().trim_end_matches('/').to_owned();
+        self.media_url = Some(url.into().trim_end_matches('/').to_owned());
+        self
+    }
+
+    /// Sets how many messages the account sends per minute, on average. Defaults to 60.
+    ///
+    /// After a quiet period, up to 10 replies are sent at once. WhatsApp documents no limit, so no
+    /// rate is known to be safe from a ban. Zero disables rate limiting, which is intended for mocks.
+    #[doc(alias("rate limit", "per_second"))]
+    #[must_use]
+    pub fn per_minute(mut self, messages: u32) -> Self {
+        self.per_minute = messages;
         self
     }
 
@@ -239,8 +269,8 @@ impl Provider for WhatsAppWeb {
     }
 
     /// A new connection takes several seconds, and frequent reconnects can get an account banned.
-    fn takeover_wait(&self) -> std::time::Duration {
-        std::time::Duration::from_secs(10)
+    fn takeover_wait(&self) -> Duration {
+        Duration::from_secs(10)
     }
 
     async fn run(&self, link: Link) -> Result<Closed, ProviderError> {
@@ -248,32 +278,34 @@ impl Provider for WhatsAppWeb {
     }
 
     async fn send(&self, delivery: &Delivery) -> Result<SentId, SendError> {
-        self.outbound.send(delivery, delivery.text.clone()).await
+        self.outbound.send_text(delivery, delivery.text.clone()).await
     }
 
     fn platform(&self) -> Platform {
-        let text = Platform::text_only("WhatsApp as a linked device");
-        text.text_max(TEXT_MAX, Unit::Characters).native(&[Kind::Markup])
+        media::platform()
     }
 
     async fn send_content(
         &self,
         delivery: &Delivery,
         content: &Content,
-        _lease: &SendLease,
+        lease: &SendLease,
     ) -> Result<SentId, SendError> {
-        self.outbound.send(delivery, format::for_whatsapp(content)).await
+        let text = format::for_whatsapp(content);
+        match &content.media {
+            Some(file) => self.outbound.send_file(delivery, file, text, lease).await,
+            None => self.outbound.send_text(delivery, text).await,
+        }
     }
 
-    async fn gesture(
-        &self,
-        message: &crate::types::Message,
-        gesture: &super::Gesture,
-    ) -> Result<(), SendError> {
-        match gesture {
-            super::Gesture::Typing => self.outbound.typing(&message.chat.chat).await,
-            _ => Ok(()),
-        }
+    /// An upload must time out first, because its failure is known not to have sent anything.
+    fn send_timeout(&self) -> Duration {
+        upload::UPLOAD_TIMEOUT + Duration::from_secs(60)
+    }
+
+    async fn gesture(&self, message: &Message, gesture: &Gesture) -> Result<(), SendError> {
+        let client = self.outbound.client()?;
+        gestures::send(&client, message, gesture).await
     }
 
     async fn load_file(
@@ -282,7 +314,8 @@ impl Provider for WhatsAppWeb {
         file: &File,
         bytes_max: u64,
     ) -> Result<Bytes, FileError> {
-        received::load(&self.media, &self.media_url, file, bytes_max).await
+        let base = self.media_url.as_deref().unwrap_or(received::MEDIA_URL);
+        received::load(&self.media, base, file, bytes_max).await
     }
 
     fn stored_rows(&self) -> &'static [super::StoredRows] {
@@ -290,9 +323,14 @@ impl Provider for WhatsAppWeb {
         const { &[super::StoredRows::account("")] }
     }
 
-    fn pace(&self, _chat: &ChatKey) -> super::Pace {
-        // WhatsApp documents no limits, and its 429 does not name a scope.
-        super::Pace::default().pauses()
+    fn pace(&self, _chat: &ChatKey) -> Pace {
+        // WhatsApp's 429 does not name a scope.
+        let pace = Pace::default().pauses();
+        if self.per_minute == 0 {
+            return pace;
+        }
+        let rate = Rate::new(self.per_minute, Duration::from_secs(60));
+        pace.all(rate.with_burst(BURST.min(self.per_minute)))
     }
 
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {

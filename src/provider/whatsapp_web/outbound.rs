@@ -15,20 +15,26 @@ use whatsapp_rust::send::SendError as ClientSendError;
 use whatsapp_rust::wacore::proto_helpers::MessageBuilderExt;
 use whatsapp_rust::wacore_binary::{Jid, JidExt};
 use whatsapp_rust::waproto::whatsapp as wa;
-use whatsapp_rust::{Client, ClientError, SendOptions};
+use whatsapp_rust::{Client, ClientError, ErrorChainExt, SendOptions, ServerRejection};
 
-use crate::provider::{Delivery, SendError, SentId};
+use super::media;
+use super::upload::Uploads;
+use crate::content::Media;
+use crate::provider::{Delivery, SendError, SendLease, SentId};
 
 /// The longest a send may take, from its keys to the server's answer.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// A pause where the server asks for one and does not say how long.
-const RATE_PAUSE: Duration = Duration::from_secs(5);
+pub(super) const RATE_PAUSE: Duration = Duration::from_secs(5);
+/// The longest pause that the server can request.
+const RATE_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
 /// The connection there is, and who waits for the server's answers.
 #[derive(Default)]
 pub(crate) struct Outbound {
     client: Mutex<Option<Arc<Client>>>,
     waiting: Mutex<HashMap<String, oneshot::Sender<Option<String>>>>,
+    uploads: Uploads,
 }
 
 /// No longer waits, whatever became of it.
@@ -79,34 +85,52 @@ impl Outbound {
         }
     }
 
-    /// Shows a typing indicator in the chat.
-    pub(crate) async fn typing(&self, chat: &str) -> Result<(), SendError> {
+    /// Returns the client of the current connection.
+    pub(super) fn client(&self) -> Result<Arc<Client>, SendError> {
         let client = self.client.lock().clone();
-        let Some((client, to)) = client.zip(chat.parse::<Jid>().ok()) else { return Ok(()) };
-        let sent = client.chatstate().send_composing(&to).await;
-        sent.map_err(|error| SendError::Transport { why: error.to_string() })
+        client.ok_or_else(|| SendError::Transport { why: "not connected".to_owned() })
     }
 
-    pub(crate) async fn send(
+    pub(super) async fn send_text(
         &self,
         delivery: &Delivery,
         text: String,
     ) -> Result<SentId, SendError> {
-        let to = delivery.chat.chat.parse::<Jid>().ok();
-        let Some(to) = to.filter(|to| to.is_pn() || to.is_lid() || to.is_group()) else {
-            let why = format!("{} is not a valid WhatsApp chat", delivery.chat);
-            return Err(SendError::Refused { why });
-        };
-        let Some(client) = self.client.lock().clone() else {
-            return Err(SendError::Transport { why: "not connected".to_owned() });
-        };
+        self.send(delivery, recipient(delivery)?, wa::Message::text(text)).await
+    }
+
+    /// Uploads a file, and then sends the message that shows it.
+    pub(super) async fn send_file(
+        &self,
+        delivery: &Delivery,
+        file: &Media,
+        caption: String,
+        lease: &SendLease,
+    ) -> Result<SentId, SendError> {
+        let (to, client) = (recipient(delivery)?, self.client()?);
+        let upload = self.uploads.upload(&client, file).await?;
+        let message = media::message(file, upload, caption);
+        // An upload can take minutes.
+        if lease.until().is_none() {
+            let why = "this replica lost its lease during the upload".to_owned();
+            return Err(SendError::Transport { why });
+        }
+        self.send(delivery, to, message).await
+    }
+
+    async fn send(
+        &self,
+        delivery: &Delivery,
+        to: Jid,
+        message: wa::Message,
+    ) -> Result<SentId, SendError> {
+        let client = self.client()?;
         let id = stanza_id(&delivery.id);
         let (answer, answered) = oneshot::channel();
         self.waiting.lock().insert(id.clone(), answer);
         let _waiting = Waiting { outbound: self, id: &id };
         let options = SendOptions::default().with_message_id(id.clone());
         let sending = async {
-            let message = wa::Message::text(text);
             client.send_message_with_options(to, message, options).await.map_err(fault)?;
             let gone = || SendError::OutcomeUnknown { why: "the connection ended".to_owned() };
             match answered.await.map_err(|_| gone())? {
@@ -124,8 +148,25 @@ impl Outbound {
     }
 }
 
+fn recipient(delivery: &Delivery) -> Result<Jid, SendError> {
+    let to = delivery.chat.chat.parse::<Jid>().ok();
+    to.filter(|to| to.is_pn() || to.is_lid() || to.is_group()).ok_or_else(|| SendError::Refused {
+        why: format!("{} is not a valid WhatsApp chat", delivery.chat),
+    })
+}
+
+/// Returns the error for a query that the server rejected because of a rate limit.
+pub(super) fn rate_limit(rejection: ServerRejection<'_>) -> Option<SendError> {
+    let requested = rejection.backoff.map(|seconds| Duration::from_secs(seconds.into()));
+    let retry_after = requested.unwrap_or_default().clamp(RATE_PAUSE, RATE_PAUSE_MAX);
+    (rejection.code == 429).then_some(SendError::RateLimited { retry_after })
+}
+
 /// What the client could not do, by whether it may have left.
 fn fault(error: ClientSendError) -> SendError {
+    if let Some(limited) = error.server_rejection().and_then(rate_limit) {
+        return limited;
+    }
     let why = error.to_string();
     match error {
         ClientSendError::InvalidRequest(_) => SendError::Refused { why },

@@ -6,7 +6,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
-use whatsapp_rust::wacore::download::{DownloadUtils, Downloadable, MediaType};
+use whatsapp_rust::wacore::download::{DownloadUtils, Downloadable};
 use whatsapp_rust::waproto::whatsapp as wa;
 
 use crate::content::{Contact, File, Location, MediaKind, Received};
@@ -89,13 +89,7 @@ pub(super) async fn load(
         Err(FileError::TooLarge { .. }) => return Err(large()),
         loaded => loaded?,
     };
-    let kind = match file.kind {
-        MediaKind::Photo => MediaType::Image,
-        MediaKind::Video => MediaType::Video,
-        MediaKind::Audio | MediaKind::Voice => MediaType::Audio,
-        MediaKind::Document => MediaType::Document,
-        MediaKind::Sticker => MediaType::Sticker,
-    };
+    let kind = super::media::media_type(file.kind);
     let decrypt = move || DownloadUtils::verify_and_decrypt(&encrypted, &key, kind).ok();
     let bytes = crate::env::off_thread(decrypt).await.ok().flatten();
     let bytes =

@@ -1,7 +1,6 @@
 //! The connection to WhatsApp: a WebSocket of bytes. What is in it is encrypted once more, by the
 //! client's own handshake.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ use whatsapp_rust::transport::{DisconnectReason, Transport, TransportEvent, Tran
 use whatsapp_rust::wacore::net::WHATSAPP_WEB_ORIGIN;
 use whatsapp_rust::{anyhow, async_channel, async_trait};
 
-use crate::provider::api_client::ApiClient;
+use crate::provider::api_client::{ApiClient, ApiResponse, Payload};
 use crate::provider::encrypted;
 use crate::provider::encrypted::Io;
 
@@ -28,6 +27,9 @@ use crate::provider::encrypted::Io;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The largest frame: what the protocol's three bytes of length can say.
 const FRAME_BYTES_MAX: usize = 1 << 24;
+/// An upload has this much time, plus the time that its file takes at the slowest supported speed.
+const UPLOAD_BASE: Duration = Duration::from_secs(30);
+const UPLOAD_BYTES_PER_SECOND: u64 = 128 << 10;
 /// Events that may wait for the client to read them.
 const EVENTS_MAX: usize = 1024;
 
@@ -130,19 +132,49 @@ impl Drop for Socket {
     }
 }
 
-/// HTTP for what the client asks outside its connection: which version of itself is current.
-pub(crate) struct Http(pub(crate) ApiClient);
+/// The client's HTTP requests: the check for its current version, and uploads.
+pub(crate) struct Http {
+    pub(crate) client: ApiClient,
+    /// Replaces the media hosts that WhatsApp names.
+    pub(crate) media_url: Option<String>,
+}
 
 #[async_trait]
 impl HttpClient for Http {
     async fn execute(&self, request: HttpRequest) -> anyhow::Result<HttpResponse> {
-        if request.method != Method::GET.as_str() {
-            // An upload: this provider sends no files.
-            return Err(io::Error::from(io::ErrorKind::Unsupported).into());
-        }
+        let headers = request.headers.iter().map(|(name, value)| (&**name, &**value));
+        // The payload sets the content type.
         let headers: Vec<(&str, &str)> =
-            request.headers.iter().map(|(name, value)| (&**name, &**value)).collect();
-        let answer = self.0.call(Method::GET, &request.url, &headers, None, PATIENCE).await?;
-        Ok(HttpResponse { status_code: answer.status, body: answer.body.to_vec() })
+            headers.filter(|(name, _)| !name.eq_ignore_ascii_case("content-type")).collect();
+        let response = if request.method == Method::GET.as_str() {
+            self.client.call(Method::GET, &request.url, &headers, None, PATIENCE).await?
+        } else {
+            self.upload(&request.url, &headers, request.body.unwrap_or_default()).await?
+        };
+        Ok(HttpResponse { status_code: response.status, body: response.body.to_vec() })
+    }
+}
+
+impl Http {
+    /// Posts to one media host. After an error, the client tries the next host.
+    async fn upload(
+        &self,
+        url: &str,
+        headers: &[(&str, &str)],
+        bytes: Bytes,
+    ) -> anyhow::Result<ApiResponse> {
+        let url = match (&self.media_url, url.parse::<Uri>()?.path_and_query()) {
+            (Some(base), Some(path)) => format!("{base}{path}"),
+            _ => url.to_owned(),
+        };
+        let timeout =
+            UPLOAD_BASE + Duration::from_secs(bytes.len() as u64 / UPLOAD_BYTES_PER_SECOND);
+        let body = Payload::Raw { content_type: "application/octet-stream", bytes };
+        let response = self.client.call(Method::POST, &url, headers, body, timeout).await?;
+        let status = response.status;
+        // The client would treat a redirect or a proxy's login page as a success.
+        let is_valid = status >= 400 || (status < 300 && response.json().is_object());
+        anyhow::ensure!(is_valid, "status {status} without a valid response from the media host");
+        Ok(response)
     }
 }

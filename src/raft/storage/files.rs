@@ -129,13 +129,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 pub(crate) fn forget_cached(file: &File) -> io::Result<()> {
     // Only what is written can be let go of.
     file.sync_data()?;
-    match rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed) {
-        // A filesystem that has no cache of the system's.
-        Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOTSUP | rustix::io::Errno::NOSYS) => {
-            Ok(())
-        }
-        done => Ok(done?),
-    }
+    crate::platform::current().evict_cached(file)
 }
 
 /// Free bytes where a directory is, for one without privileges.

@@ -116,8 +116,7 @@ impl Occupancy {
 pub(crate) fn place(lock: &File) -> io::Result<LockIdentity> {
     let file = lock.metadata()?;
     // Where it cannot be read, nothing is certain.
-    let machine_boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    let machine_boot = machine_boot.trim().to_owned();
+    let machine_boot = crate::platform::current().boot_id();
     Ok(LockIdentity { machine_boot, device: file.dev(), inode: file.ino() })
 }
 

@@ -11,7 +11,7 @@ use futures_util::future::{join, join_all};
 
 use super::peers::TrafficClass;
 use super::rpc::{RpcRequest, RpcResult, answer};
-use crate::group::previews::{Previews, Source, Update};
+use crate::group::previews::{Failures, Previews, Source, Update};
 use crate::raft::member::Member;
 use crate::raft::node::shared::NodeState;
 use crate::types::NodeId;
@@ -53,7 +53,7 @@ pub(crate) async fn relay(previews: Previews, member: Arc<Member>) {
 }
 
 async fn send_to(peer: NodeId, previews: &Previews, member: &Member) {
-    let mut feed = previews.feed(Source::Node);
+    let (mut feed, mut failures) = (previews.feed(Source::Node), Failures::default());
     loop {
         let batch = feed.next().await;
         let address = member.address_of(peer).unwrap_or_default();
@@ -61,10 +61,19 @@ async fn send_to(peer: NodeId, previews: &Previews, member: &Member) {
         match member.peers.call::<_, Vec<usize>>(lane, to, PATH, &batch, TIMEOUT).await {
             Ok(missing) => feed.resend(&missing),
             Err(error) => {
-                tracing::debug!(peer, %error, "failed to send previews to a node");
+                let (pause, fix) = match error.is_unknown_route() {
+                    true => (RETRY_OLD_PEER, "it is upgraded"),
+                    false => (RETRY, "it responds again"),
+                };
+                if let Some(times) = failures.count() {
+                    tracing::warn!(
+                        peer, %error, times,
+                        "failed to send previews to a node; its chat pages show only complete \
+                         answers until {fix}"
+                    );
+                }
                 // It is unknown what the peer has.
                 feed = previews.feed(Source::Node);
-                let pause = if error.is_unknown_route() { RETRY_OLD_PEER } else { RETRY };
                 tokio::time::sleep(pause).await;
             }
         }

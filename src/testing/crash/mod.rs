@@ -22,7 +22,7 @@ use crate::bot::BotBuilder;
 ///
 /// The test first runs the script without a crash, which is the *undisturbed run*. It then runs the script twice for
 /// each commit of that run: the replica crashes just before the commit, or just after the commit is applied. A second
-/// replica continues the script. After every action of the script, the replies, user state, shared state,
+/// replica continues the script. After every action of the script, the replies, user, chat and shared state,
 /// conversations, dead letters and [external calls](Calls) must equal those of the undisturbed run.
 ///
 /// ```

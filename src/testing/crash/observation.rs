@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::calls::{Call, Calls, are_equivalent};
 use crate::content::Content;
 use crate::provider::scripted::ScriptedProvider;
-use crate::store::row_kinds::SHARED_STATE;
+use crate::store::row_kinds::{CALLS, SHARED_STATE};
 use crate::store::{Store, StoreError, Table};
 
 /// The largest number of rows that one scan returns.
@@ -43,6 +43,11 @@ impl Observation {
         }
         for (user, state) in rows(store, Table::User, "").await? {
             values.insert(format!("the user state of {user}"), state);
+        }
+        for (chat, state) in rows(store, Table::Chat, "").await? {
+            if !chat.ends_with(CALLS.prefix()) {
+                values.insert(format!("the chat state of {chat}"), state);
+            }
         }
         for (name, state) in rows(store, Table::Kv, SHARED_STATE.prefix()).await? {
             values.insert(format!("the shared state {name:?}"), state);

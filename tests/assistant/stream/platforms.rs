@@ -216,3 +216,35 @@ fn as5_the_terminal_prints_an_answer_once_and_waits_for_its_end() {
     assert_eq!(printed.matches("Process ").count(), 1, "{printed}");
     assert!(!printed.contains("**") && printed.ends_with(".\n"), "{printed}");
 }
+
+#[tokio::test]
+async fn as5_slack_edits_one_message() {
+    use support::slack_api::{APP_TOKEN, SlackApi, TOKEN};
+    assert_documented("| Slack | edits of the message | nothing | no |");
+    let api = SlackApi::start().await;
+    let slack = botmesh::provider::slack::Slack::socket_mode("slack", TOKEN, APP_TOKEN);
+    let (_bot, model) = start(slack.base_url(&api.url)).await;
+    api.says("D1", "U1", "hi");
+    let response = model.called().await;
+    response.write("It is **rea");
+    until("the preview is shown", || api.sent_to("D1") == ["It is rea"]).await;
+    finish(response);
+    until("the answer is whole", || api.sent_to("D1") == ["It is ready."]).await;
+}
+
+#[tokio::test]
+async fn as5_matrix_edits_one_message() {
+    use support::matrix_api::{MatrixApi, TOKEN};
+    assert_documented("| Matrix | edits of the message | typing indicator | no |");
+    let api = MatrixApi::start().await;
+    let room = api.room("a");
+    let (bot, model) = start(botmesh::provider::matrix::Matrix::new("mx", &api.url, TOKEN)).await;
+    bot.ready().await;
+    api.says(&room, "hi");
+    let response = model.called().await;
+    until("the bot types", || !api.requests("/typing/").is_empty()).await;
+    response.write("It is **rea");
+    until("the preview is shown", || api.shown(&room) == ["It is rea"]).await;
+    finish(response);
+    until("the answer is whole", || api.shown(&room) == ["It is ready."]).await;
+}

@@ -131,7 +131,7 @@ impl Core {
         let scope = self.scope()?;
         let inner = &mut *self.inner.lock();
         let (flow, idle) = match question {
-            Some(_) => (self.timeout, inner.idle.as_ref()),
+            Some(_) => (inner.timeout, inner.idle.as_ref()),
             None => (None, None),
         };
         let mut timeouts = Timeouts::new(own, flow, idle, || scope.now_ms());

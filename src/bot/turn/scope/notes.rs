@@ -22,7 +22,7 @@ impl Scope {
 
     /// Sets the user's messages of this turn.
     pub(crate) fn remember_input(&self, messages: &[Message]) {
-        if self.services.people.history == 0 {
+        if self.history_max() == 0 {
             return;
         }
         let now_ms = self.services.store.now_ms();
@@ -40,7 +40,7 @@ impl Scope {
 
     pub(super) fn remember_reply(&self, content: &Content) {
         // The history already has the whole reply of a part that is redelivered.
-        if self.services.people.history > 0 && content.part.is_none() {
+        if self.history_max() > 0 && content.part.is_none() {
             let note = Note::of_reply(content, self.services.store.now_ms());
             note.append_to(&mut self.said.lock().remembered);
         }
@@ -67,7 +67,7 @@ impl Scope {
         entry: HistoryEntry,
         is_replaying: bool,
     ) -> Result<(), PeopleError> {
-        if self.services.people.history == 0 {
+        if self.history_max() == 0 {
             return Err(PeopleError::Off { add: ".keep_history(..)" });
         }
         if !self.services.has_version_11() {

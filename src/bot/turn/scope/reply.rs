@@ -5,8 +5,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures_util::TryFutureExt;
+
 use super::sent::Compared;
 use super::{Cause, Scope};
+use crate::bot::delivery::record::{KIND_POST, REDELIVERY};
 use crate::bot::delivery::{failures, files, priority, send};
 use crate::bot::error::ReplyError;
 use crate::bot::services::gate;
@@ -17,30 +20,42 @@ use crate::types::VALUE_BYTES_MAX;
 
 impl Scope {
     /// Says something under a stable id, in as many parts as its platform wants.
-    pub(crate) async fn send(
+    pub(crate) fn send(
+        &self,
+        id: String,
+        content: Content,
+    ) -> impl Future<Output = Result<(), ReplyError>> {
+        self.send_as(id, content, false).map_ok(drop)
+    }
+
+    /// Like [`Scope::send`], but returns `false` if a hook dropped the reply. `is_stopped` marks it in the history as an
+    /// answer that the user stopped.
+    pub(crate) async fn send_as(
         &self,
         mut id: String,
         mut content: Content,
-    ) -> Result<(), ReplyError> {
+        is_stopped: bool,
+    ) -> Result<bool, ReplyError> {
         self.check().map_err(|reason| self.lost_reply(reason))?;
-        let bytes = content.text.len();
-        // What is more than text has it twice, for programs that read text alone.
-        let max = if content.is_plain() { VALUE_BYTES_MAX } else { VALUE_BYTES_MAX / 2 };
-        if bytes > max {
-            return Err(ReplyError::TooLarge { bytes, max });
-        }
+        check_size(&content)?;
         let channel = &self.chat().channel;
         let Some((provider, platform)) = self.services.provider(channel) else {
             return Err(ReplyError::NoProvider { channel: channel.clone() });
         };
         if content.is_question && self.services.people.person && !Box::pin(self.may_ask()).await? {
-            return Ok(());
+            return Ok(true);
         }
         let reply = match self.compare_with_sent(&mut id, &mut content) {
-            Compared::Drop => return Ok(()),
+            Compared::Drop => return Ok(true),
             Compared::Repeat => None,
             Compared::New(reply) => Some(reply),
         };
+        // After the comparison, so that a hook whose result varies does not make a repeated reply look changed.
+        content = match self.before_send(&id, content)? {
+            Some(content) => content,
+            None => return Ok(false),
+        };
+        let stopped = is_stopped.then(|| Box::new(content.clone()));
         let platform = platform.in_chat(self.chat());
         let answered_by = send::ask_under(platform, &content, &self.message);
         let (to, is_new) = ((provider, platform), reply.is_some());
@@ -53,7 +68,18 @@ impl Scope {
             Box::pin(self.send_fitted(to, id, content, answered_by, is_new)).await?;
         }
         reply.into_iter().for_each(|reply| self.note_sent(reply));
-        Ok(())
+        stopped.inspect(|content| self.note_stopped(content));
+        Ok(true)
+    }
+
+    /// Runs the hooks on a reply, unless it is an undelivered one that has already passed them.
+    fn before_send(&self, id: &str, content: Content) -> Result<Option<Content>, ReplyError> {
+        if self.message.kind == KIND_POST && self.message.id.starts_with(REDELIVERY) {
+            return Ok(Some(content));
+        }
+        let content = self.services.send_hooks.run((self.chat(), id), content, false)?;
+        content.iter().try_for_each(check_size)?;
+        Ok(content)
     }
 
     /// Sends what the platform does not take as it is, in as many parts as it needs.
@@ -92,12 +118,7 @@ impl Scope {
         content: Content,
     ) -> Result<(), ReplyError> {
         let participant = self.chat().participant.clone();
-        let body = ContentBody::new(content, participant, platform)
-            .with_priority(self.priority())
-            .encode();
-        if body.len() > VALUE_BYTES_MAX {
-            return Err(ReplyError::TooLarge { bytes: body.len(), max: VALUE_BYTES_MAX });
-        }
+        let body = self.encode(ContentBody::new(content, participant, platform), platform)?;
         self.typing.stop();
         let capabilities = provider.capabilities();
         let keep =
@@ -126,6 +147,17 @@ impl Scope {
             Box::pin(self.send_now(provider.as_ref(), &send)).await?;
         }
         Ok(())
+    }
+
+    /// Returns the stored form of a reply. The limit applies to the full form, which is what readers hold.
+    fn encode(&self, body: ContentBody, platform: &Platform) -> Result<Vec<u8>, ReplyError> {
+        let body = body.with_priority(self.priority());
+        let full = body.encode();
+        if full.len() > VALUE_BYTES_MAX {
+            return Err(ReplyError::TooLarge { bytes: full.len(), max: VALUE_BYTES_MAX });
+        }
+        let compact = body.compact(platform).filter(|_| self.services.has_version_11());
+        Ok(compact.map_or(full, |compact| compact.encode()))
     }
 
     /// Without durability a listed reply still goes into the store: there it is delivered.
@@ -174,4 +206,11 @@ impl Scope {
         }
         Ok(())
     }
+}
+
+fn check_size(content: &Content) -> Result<(), ReplyError> {
+    let bytes = content.text.len();
+    // What is more than text has it twice, for programs that read text alone.
+    let max = if content.is_plain() { VALUE_BYTES_MAX } else { VALUE_BYTES_MAX / 2 };
+    if bytes > max { Err(ReplyError::TooLarge { bytes, max }) } else { Ok(()) }
 }

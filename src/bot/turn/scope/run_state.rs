@@ -1,4 +1,5 @@
-//! What the running handler or step knows about its run: the attempt, the time limit and the message after the hooks.
+//! What the running handler or step knows about its run: the attempt, the settings, the message after the
+//! hooks and the chat state to commit.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -6,24 +7,73 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::Scope;
+use crate::bot::calendar::{self, Calendar};
+use crate::bot::chat_state::{StagedState, StateHost};
 use crate::bot::error::RuntimeError;
+use crate::bot::overrides::BotOverrides;
+use crate::bot::people::history;
 use crate::coordinator::error::LostReason;
+use crate::store::row_kinds::CHAT_STATE;
+use crate::store::{Expect, Op, RowKey};
 use crate::types::Message;
 
+#[derive(Default)]
 pub(super) struct RunState {
     attempt: u32,
     /// The step timeout of the running route or flow, if it has one.
     step_timeout: Mutex<Option<Duration>>,
     after_hooks: OnceLock<Arc<Message>>,
+    overrides: OnceLock<Box<BotOverrides>>,
+    staged: StagedState,
 }
 
 impl RunState {
     pub(super) fn new(attempt: u32) -> Self {
-        Self { attempt, step_timeout: Mutex::new(None), after_hooks: OnceLock::new() }
+        Self { attempt, ..Self::default() }
+    }
+}
+
+impl StateHost for Scope {
+    fn staged(&self) -> &StagedState {
+        &self.run.staged
+    }
+
+    fn state_row(&self) -> RowKey {
+        CHAT_STATE.of(self.chat())
     }
 }
 
 impl Scope {
+    /// Returns the write of a staged chat state.
+    pub(crate) fn state_write(&self, value: Vec<u8>) -> Op {
+        Op::Put { row: self.state_row(), value, expect: Expect::Any, ttl_ms: None }
+    }
+
+    pub(crate) fn set_overrides(&self, current: BotOverrides) {
+        self.run.overrides.get_or_init(|| Box::new(current));
+    }
+
+    pub(crate) fn overrides(&self) -> Option<&BotOverrides> {
+        self.run.overrides.get().map(|current| &**current)
+    }
+
+    /// Returns the number of messages in the chat's history.
+    pub(crate) fn history_max(&self) -> usize {
+        let current = self.run.overrides.get().and_then(|current| current.keep_history);
+        current.map_or(self.services.people.history, |max| max.min(history::MESSAGES_MAX))
+    }
+
+    pub(super) fn current_calendar(&self) -> Calendar {
+        let mut current = self.services.calendar.clone();
+        let name = self.run.overrides.get().and_then(|current| current.time_zone.as_deref());
+        match name.map(calendar::time_zone) {
+            Some(Ok(zone)) => current.zone = Some(zone),
+            Some(Err(fault)) => tracing::warn!(%fault, "ignoring the time zone of the overrides"),
+            None => {}
+        }
+        current
+    }
+
     pub(crate) fn attempt(&self) -> u32 {
         self.run.attempt
     }

@@ -63,15 +63,19 @@ impl Answer<'_> {
         let (scope, is_silent, is_markdown) = (&*source.scope, source.is_silent, self.is_markdown);
         let (name, about) = (self.name.clone(), self.about.clone());
         let may_share_commit = !is_silent && source.run.is_recorded && scope.services().durable;
-        let mut committing = None;
-        let slot = &mut committing;
+        let (mut committing, mut permit, mut is_sent) = (None, None, false);
+        let (slot, permit_slot, sent_slot) = (&mut committing, &mut permit, &mut is_sent);
         let perform: Perform<'_> = Box::new(move |key| {
             Box::pin(async move {
                 let recorded = self.generate(scope, key, is_silent).await?;
+                if may_share_commit {
+                    // The semaphore is never closed.
+                    *permit_slot = scope.services().stream_commits.acquire().await.ok();
+                }
                 let mut ops = Vec::new();
                 // A reply must not overtake earlier ones, which a step commits with its checkpoint.
                 if may_share_commit && !scope.has_uncommitted_replies() {
-                    send(scope, &recorded, is_markdown).await?;
+                    *sent_slot = send(scope, &recorded, is_markdown).await?;
                     let (reply, sends) = scope.commit_with_record();
                     (*slot, ops) = (Some(reply), sends);
                 }
@@ -82,20 +86,22 @@ impl Answer<'_> {
         let request =
             Request { name: name.clone(), about, result_type, at_most_once: false, perform };
         let result = source.run.call(request).await?.unwrap_or_default();
+        drop(permit);
         let recorded: Recorded = serde_json::from_str(&result).map_err(|error| {
             let (expected, why) = (RESULT_TYPE.to_owned(), error.to_string());
             CallError::ResultChanged { name, expected, why }
         })?;
+        drop(result);
         match committing {
             Some(reply) => reply.succeeded(),
             None if is_silent => return Ok(recorded),
             None => {
                 // A turn removes a stop only if it has looked for one.
                 scope.is_stopped().await;
-                send(scope, &recorded, is_markdown).await?;
+                is_sent = send(scope, &recorded, is_markdown).await?;
             }
         }
-        if !recorded.text.is_empty() {
+        if is_sent {
             Box::pin(scope.end_native_preview(&recorded.id, true)).await;
         }
         Ok(recorded)
@@ -173,26 +179,24 @@ fn is_storable(parts: Vec<Content>, platform: &Platform) -> bool {
     parts.into_iter().all(|part| bytes(part) + ENVELOPE_BYTES <= VALUE_BYTES_MAX)
 }
 
-/// Replaces the stream's preview with its final reply.
-async fn send(scope: &Scope, recorded: &Recorded, is_markdown: bool) -> Result<(), ReplyError> {
+/// Replaces the stream's preview with its final reply. Returns `false` if there is none.
+async fn send(scope: &Scope, recorded: &Recorded, is_markdown: bool) -> Result<bool, ReplyError> {
     let id = &recorded.id;
     let Some(mut content) = render(scope, recorded, is_markdown) else {
         // After a stop, the messages of an interrupted attempt are the only copy of the text so far.
         let keeps_preview = recorded.is_stopped && previews::uses_edits(scope);
         if scope.close_preview(id) && !keeps_preview {
-            scope.withdraw_preview(id).await;
+            Box::pin(scope.withdraw_preview(id)).await;
         }
-        return Ok(());
+        return Ok(false);
     };
     if previews::uses_edits(scope) {
         content = content.replacing(id);
     }
-    let stopped = recorded.is_stopped.then(|| content.clone());
     // Boxed, so that a running stream does not hold the memory for it.
-    Box::pin(scope.send(id.clone(), content)).await?;
-    if let Some(content) = stopped {
-        scope.note_stopped(&content);
+    let is_sent = Box::pin(scope.send_as(id.clone(), content, recorded.is_stopped)).await?;
+    if scope.close_preview(id) && !is_sent {
+        Box::pin(scope.withdraw_preview(id)).await;
     }
-    scope.close_preview(id);
-    Ok(())
+    Ok(is_sent)
 }

@@ -99,16 +99,15 @@ impl Previews<'_> {
 
     /// Passes previews to the provider. Returns the error that ended them, or `None` at the end of the stream.
     async fn natively(&self, interval: Duration) -> Option<SendError> {
-        let Self { scope, target, id, text, is_markdown } = *self;
+        let Self { scope, target, id, text, .. } = *self;
         scope.open_preview(id);
         self.earlier_replies().await?;
         let mut shown = 0;
         loop {
             let slot = text.unless_ended(target.slot(shown > 0)).await?;
-            let source = text.copy();
+            let (bytes, (source, is_markdown)) = (text.bytes(), self.source());
             let preview = scope.preview(id, &source, is_markdown);
             let sent = target.call(|_| target.provider.preview(&preview)).await;
-            let bytes = source.len();
             drop((slot, source));
             match sent {
                 Ok(()) => shown = bytes,
@@ -177,7 +176,36 @@ impl Previews<'_> {
 
     /// Returns the messages that show the text so far. There are none if nothing is visible.
     fn parts(&self) -> Vec<Content> {
-        let content = render_preview(&self.text.copy(), self.is_markdown);
-        self.scope.platform().and_then(|platform| fit(&content, platform).ok()).unwrap_or_default()
+        let content = self.before_send(render_preview(&self.text.copy(), self.is_markdown));
+        let parts = content.and_then(|content| fit(&content, self.scope.platform()?).ok());
+        parts.unwrap_or_default()
+    }
+
+    /// Returns the text so far for a provider's own previews, and whether it is Markdown.
+    fn source(&self) -> (String, bool) {
+        let source = self.text.copy();
+        if self.target.services.send_hooks.is_empty() || source.is_empty() {
+            return (source, self.is_markdown);
+        }
+        let rendered = render_preview(&source, self.is_markdown);
+        match self.before_send(rendered.clone()) {
+            Some(content) if content == rendered => (source, self.is_markdown),
+            Some(content) => match content.markdown_source() {
+                Some(source) => (source.to_owned(), true),
+                None => (content.text, false),
+            },
+            None => (String::new(), self.is_markdown),
+        }
+    }
+
+    /// Runs the hooks on a preview. Returns `None` if it is not to be shown.
+    fn before_send(&self, content: Content) -> Option<Content> {
+        if content.text.is_empty() {
+            return None;
+        }
+        let hooks = &self.target.services.send_hooks;
+        let report =
+            |error: &_| tracing::warn!(chat = %self.scope.shown(), %error, "skipping a preview");
+        hooks.run((self.scope.chat(), self.id), content, true).inspect_err(report).ok()?
     }
 }

@@ -12,6 +12,7 @@ use crate::bot::calls::Call;
 use crate::bot::error::{Result, StreamError};
 use crate::bot::turn::scope::Scope;
 use crate::clock::{BootInstant, ended};
+use crate::types::append_text;
 
 const BYTES_MAX: usize = 64 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(10 * 60);
@@ -93,7 +94,7 @@ impl Text {
             let error = match chunks.next().await {
                 None => break,
                 Some(Ok(chunk)) if self.bytes() + chunk.len() <= BYTES_MAX => {
-                    self.text.lock().push_str(&chunk);
+                    append_text(&mut self.text.lock(), &chunk);
                     continue;
                 }
                 Some(Ok(_)) => {

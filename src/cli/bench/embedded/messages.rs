@@ -122,14 +122,16 @@ pub(crate) struct Messages {
 /// Runs a bot on the node of this process and talks to it.
 pub(crate) async fn through_bot(
     cluster: &Cluster,
+    namespace: &str,
+    bot: BotBuilder,
     chats: usize,
     in_flight: usize,
     length: Duration,
 ) -> Result<Messages, Fault> {
-    let store = GroupStore::new(cluster.group(), Prefix::new("messages")?);
+    let store = GroupStore::new(cluster.group(), Prefix::new(namespace)?);
     let coordinator = store.coordinator(CoordinatorOptions::default());
     let ears = Ears::default();
-    let bot = flows(Bot::builder())
+    let bot = bot
         .provider(ears.clone())
         .store(store)
         .coordination(Coordination::new(coordinator))

@@ -1,4 +1,4 @@
-//! Measurements in which this process is one of three nodes, as a bot is: `turns`, `steps` and `size`.
+//! Measurements in which this process is one of three nodes, as a bot is: `turns`, `steps`, `handler` and `size`.
 //!
 //! Load that comes through HTTP measures mostly its own client. So this process embeds a node and calls it; the
 //! two others are processes of their own. All are on loopback, and every commit is synced.
@@ -6,6 +6,7 @@
 mod api;
 mod cluster;
 mod cpu;
+pub(crate) mod handler;
 mod limits;
 mod load;
 mod messages;

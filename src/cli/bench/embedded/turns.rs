@@ -15,6 +15,7 @@ use std::time::Duration;
 use super::cluster::{Cluster, Who};
 use super::cpu::CpuTime;
 use super::{Fault, limits, load, messages, reminders, spread, timeline};
+use crate::bot::Bot;
 use crate::cli::bench::args::TurnsArgs;
 use crate::cli::bench::report::Report;
 use crate::tls::Mode;
@@ -22,9 +23,9 @@ use crate::tls::Mode;
 /// Chats the load is spread over.
 const CHATS: usize = 10_000;
 /// Chats of a bot that messages are spread over.
-const MESSAGE_CHATS: usize = 1_000;
+pub(super) const MESSAGE_CHATS: usize = 1_000;
 /// Turns in flight.
-const IN_FLIGHT: usize = 256;
+pub(super) const IN_FLIGHT: usize = 256;
 /// Calls one after the other, for each second that a measurement is to take.
 const SINGLE: usize = 200;
 
@@ -147,7 +148,10 @@ impl Run {
     async fn messages(&mut self) -> Result<(), Fault> {
         let Self { cluster, report, length, single } = self;
         cluster.lead(Who::Here).await?;
-        let messages = messages::through_bot(cluster, MESSAGE_CHATS, IN_FLIGHT, *length).await?;
+        let bot = messages::flows(Bot::builder());
+        let messages =
+            messages::through_bot(cluster, "messages", bot, MESSAGE_CHATS, IN_FLIGHT, *length)
+                .await?;
         report.add("message_to_reply_1_client", "ms", messages.one);
         report.add("entries_per_message_1_client", "1", vec![messages.entries]);
         messages.cpu.report("message", messages.many.per_second.iter().sum(), report);

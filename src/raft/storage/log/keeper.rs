@@ -309,7 +309,10 @@ impl SledWriter {
     fn flush(&mut self) {
         or_die("flushing the log failed", guarded(|| self.db.flush()));
         or_die("syncing the log failed", self.sync.sync_data().map_err(|error| error.to_string()));
-        self.unsynced_bytes = 0;
+        // Otherwise a burst of writes leaves several of sled's 4 MiB buffers in memory.
+        if std::mem::take(&mut self.unsynced_bytes) >= sled_db::SYNC_BYTES_MAX {
+            sled_db::free_garbage();
+        }
     }
 
     fn mark(&mut self, durable: Durable) {

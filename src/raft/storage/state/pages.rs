@@ -129,12 +129,9 @@ fn bodies_envelope(at: Location) -> (u64, u32) {
 }
 
 impl PageSource for Source {
-    #[cfg(target_os = "linux")]
     fn read_ahead(&self, at: Location) {
         let (offset, len) = bodies_envelope(at);
-        let len = std::num::NonZeroU64::new(len.into());
-        // Only a hint: the read that follows reports any error.
-        let _ = rustix::fs::fadvise(&self.file, offset, len, rustix::fs::Advice::WillNeed);
+        crate::platform::current().read_ahead(&self.file, offset, len.into());
     }
 
     fn bodies(&self, at: Location) -> Vec<u8> {

@@ -23,7 +23,6 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
-use rustix::process::nice;
 use tokio::sync::oneshot;
 
 use super::batching::Waits;
@@ -210,7 +209,7 @@ impl Saver {
         let written = std::thread::scope(|scope| {
             let builder = std::thread::Builder::new().name("botmesh-save".to_owned());
             let behind = || {
-                if let Err(error) = nice(BACKGROUND) {
+                if let Err(error) = crate::platform::current().lower_thread_priority(BACKGROUND) {
                     tracing::debug!(
                         %error,
                         "failed to lower the thread priority; writing the state at normal priority"

@@ -1,4 +1,4 @@
-//! A connection to the gateway: JSON in, JSON out.
+//! A WebSocket client that sends and receives JSON.
 
 use std::io;
 use std::time::Duration;
@@ -19,35 +19,34 @@ use crate::provider::json;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The largest event read: a guild with all that it holds has megabytes.
 const EVENT_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// A close under which Discord keeps the session, unlike 1000 and 1001.
-const KEEPS_SESSION: u16 = 4_000;
 
 /// Why a connection failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SocketError {
-    #[error("invalid gateway URL {0:?}")]
+    #[error("invalid WebSocket URL {0:?}")]
     Address(String),
-    #[error("the gateway is unreachable: {0}")]
+    #[error("the WebSocket server is unreachable: {0}")]
     Io(#[from] io::Error),
-    #[error("the connection to the gateway failed: {0}")]
+    #[error("the connection to the WebSocket server failed: {0}")]
     Socket(#[from] Box<tungstenite::Error>),
-    #[error("the gateway did not respond within {PATIENCE:?}")]
+    #[error("the WebSocket server did not respond within {PATIENCE:?}")]
     Silent,
 }
 
-/// What comes from the gateway.
+/// What comes from the WebSocket server.
 #[derive(Debug)]
 pub(crate) enum Received {
     /// A payload.
     Payload(Value),
-    /// Something that is none.
-    Foreign,
+    /// A frame that is not JSON text.
+    Invalid,
     /// It ends the connection, with this code.
     Closed(Option<u16>),
 }
 
 pub(crate) struct Socket {
     stream: WebSocketStream<Box<dyn Io>>,
+    unanswered_pings: u32,
 }
 
 async fn in_time<T, E: Into<SocketError>>(
@@ -62,7 +61,6 @@ async fn in_time<T, E: Into<SocketError>>(
 impl Socket {
     /// Connects; in plain text only where that is allowed.
     pub(crate) async fn open(url: &str, plain: bool) -> Result<Self, SocketError> {
-        let url = format!("{}/?v=10&encoding=json", url.trim_end_matches('/'));
         let uri = url.parse::<Uri>().ok();
         let parts = uri.as_ref().and_then(|uri| {
             let encrypted = match uri.scheme_str()? {
@@ -74,7 +72,10 @@ impl Socket {
             let port = uri.port_u16().unwrap_or(if encrypted { 443 } else { 80 });
             Some((encrypted, host, port))
         });
-        let Some((encrypted, host, port)) = parts else { return Err(SocketError::Address(url)) };
+        let Some((encrypted, host, port)) = parts else {
+            // The query can contain a ticket.
+            return Err(SocketError::Address(url.split('?').next().unwrap_or_default().to_owned()));
+        };
         let stream = in_time(async {
             let stream = TcpStream::connect((host, port)).await?;
             stream.set_nodelay(true)?;
@@ -85,24 +86,26 @@ impl Socket {
         let config = WebSocketConfig::default()
             .max_message_size(Some(EVENT_BYTES_MAX))
             .max_frame_size(Some(EVENT_BYTES_MAX));
-        let upgraded = tokio_tungstenite::client_async_with_config(&url, stream, Some(config));
+        let upgraded = tokio_tungstenite::client_async_with_config(url, stream, Some(config));
         let (stream, _) = in_time(async { upgraded.await.map_err(Box::new) }).await?;
-        Ok(Self { stream })
+        Ok(Self { stream, unanswered_pings: 0 })
     }
 
     /// What comes next. Nothing is lost where the caller does not wait for it to the end.
     pub(crate) async fn next(&mut self) -> Result<Received, SocketError> {
         loop {
-            return match self.stream.next().await {
+            let frame = self.stream.next().await;
+            self.unanswered_pings = 0;
+            return match frame {
                 Some(Ok(Message::Text(text))) => Ok(match json::read(text.as_bytes()) {
                     Ok(payload) => Received::Payload(payload),
-                    Err(_) => Received::Foreign,
+                    Err(_) => Received::Invalid,
                 }),
                 Some(Ok(Message::Close(frame))) => {
                     Ok(Received::Closed(frame.map(|frame| frame.code.into())))
                 }
                 None => Ok(Received::Closed(None)),
-                Some(Ok(Message::Binary(_))) => Ok(Received::Foreign),
+                Some(Ok(Message::Binary(_))) => Ok(Received::Invalid),
                 // Answered by the library.
                 Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => continue,
                 Some(Err(error)) => Err(Box::new(error).into()),
@@ -120,10 +123,20 @@ impl Socket {
         in_time(async { self.stream.send(message).await.map_err(Box::new) }).await
     }
 
-    /// Ends the connection, and not the session.
-    pub(crate) async fn close(mut self) {
-        let code = CloseCode::from(KEEPS_SESSION);
-        let frame = CloseFrame { code, reason: "resuming".into() };
+    pub(crate) async fn ping(&mut self) -> Result<(), SocketError> {
+        self.unanswered_pings += 1;
+        let ping = Message::Ping(bytes::Bytes::new());
+        in_time(async { self.stream.send(ping).await.map_err(Box::new) }).await
+    }
+
+    /// Returns the number of pings that were sent since [`Socket::next`] last received a frame.
+    pub(crate) fn unanswered_pings(&self) -> u32 {
+        self.unanswered_pings
+    }
+
+    /// Closes the connection with a WebSocket close code.
+    pub(crate) async fn close(mut self, code: u16) {
+        let frame = CloseFrame { code: CloseCode::from(code), reason: "".into() };
         // It may be dead already, and is dropped whatever becomes of this.
         let _ = in_time(async { self.stream.close(Some(frame)).await.map_err(Box::new) }).await;
     }

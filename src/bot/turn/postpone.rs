@@ -1,0 +1,189 @@
+//! Retries a message without using an attempt, after a service was down or has crashed (guarantees HA2, HA3).
+//!
+//! The replica reassigns the message to itself. That counts no attempt, issues a new fencing token (turn rule 9), and
+//! withdraws `Coordinator::begin`, so a crash of the replica during the wait is not blamed on the message. A note in
+//! memory makes the new turn wait before it starts. Any other replica starts at once, and finds out for itself.
+//!
+//! Crashes are counted in a row, and are isolated like [interruptions](super::interrupted). Replicas can share a
+//! service, so the last retries also hold a leader lease.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::outages::Outage;
+use super::runtime::Runtime;
+use super::state::TurnRun;
+use crate::bot::error::{RuntimeError, ServiceFailure};
+use crate::coordinator::{Lead, Turn};
+use crate::store::row_kinds::RETRY_DELAYS;
+use crate::store::{Consistency, Expect, Op, RowKey, StoreError};
+use crate::types::{Incarnation, TicketId};
+
+/// After this number of crashes, a message is retried alone.
+const CRASHES_UNTIL_ALONE: u32 = 3;
+/// The crash at which a message that ran alone becomes a dead letter.
+const CRASHES_MAX: u32 = 5;
+/// How long the count of crashes is retained.
+const CRASHES_TTL_MS: u64 = 24 * 3_600_000;
+/// The leader lease of the message that is retried alone.
+const ISOLATION_LEASE: &str = "botmesh:isolation";
+/// How long the lease is held after a crash, so that the next message does not reach the dying process.
+const AFTER_CRASH: Duration = Duration::from_secs(1);
+/// The time before a failed request for the lease is repeated.
+const LEASE_RETRY_WAIT: Duration = Duration::from_secs(1);
+
+/// The circumstances of a turn whose message has been handled before.
+#[derive(Default)]
+pub(crate) struct Rerun {
+    /// The outage that ended the previous turn.
+    pub(super) outage: Option<Outage>,
+    pub(super) crashes: u32,
+    isolation: Option<Lead>,
+}
+
+/// The notes for the turns that this replica has reassigned to itself and that have not been granted yet.
+#[derive(Default)]
+pub(crate) struct Postponed(Mutex<BTreeMap<TicketId, (Incarnation, Option<Outage>)>>);
+
+impl Postponed {
+    fn insert(&self, turn: &Turn, outage: Option<Outage>) {
+        let mut notes = self.0.lock();
+        notes.retain(|_, (session, _)| *session >= turn.incarnation());
+        notes.insert(turn.ticket(), (turn.incarnation(), outage));
+    }
+
+    pub(super) fn take(&self, ticket: TicketId) -> Option<Rerun> {
+        let (_, outage) = self.0.lock().remove(&ticket)?;
+        Some(Rerun { outage, ..Rerun::default() })
+    }
+}
+
+impl Rerun {
+    /// Reads the message's count of crashes.
+    pub(super) async fn load(&mut self, runtime: &Runtime, turn: &Turn) {
+        self.crashes = stored_crashes(runtime, turn).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to read a count of crashes; retrying without isolation");
+            0
+        });
+    }
+
+    /// Waits until no other message is being retried alone, if this one has to be.
+    pub(super) async fn isolate(&mut self, runtime: &Runtime) {
+        while self.crashes >= CRASHES_UNTIL_ALONE && self.isolation.is_none() {
+            match runtime.campaign(ISOLATION_LEASE, Duration::ZERO).await {
+                Ok(lease) => self.isolation = Some(lease),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to isolate a message that may crash a service; retrying");
+                    runtime.clock.sleep_until(runtime.clock.now() + LEASE_RETRY_WAIT).await;
+                }
+            }
+        }
+    }
+}
+
+fn crashes_row(turn: &Turn) -> RowKey {
+    RETRY_DELAYS.row(format_args!("crashes/{}", turn.ticket()))
+}
+
+async fn stored_crashes(runtime: &Runtime, turn: &Turn) -> Result<u32, StoreError> {
+    let how =
+        if runtime.fenced_store { Consistency::Under(turn) } else { Consistency::Linearizable };
+    let row = runtime.store.read(&crashes_row(turn), how).await?;
+    Ok(row.and_then(|row| serde_json::from_slice(&row.value).ok()).unwrap_or(0))
+}
+
+/// The result of [`TurnRun::postpone`].
+#[derive(PartialEq, Eq)]
+pub(super) enum Postponing {
+    /// The turn has ended, and the message will be retried.
+    Done,
+    /// The message has crashed a service too often.
+    GivenUp,
+    /// The turn ends as usual.
+    No,
+}
+
+impl TurnRun {
+    /// Returns `true` if no earlier turn on this replica can have handled the message.
+    pub(super) fn is_first_run(&self) -> bool {
+        self.attempt == 1 && self.rerun.is_none()
+    }
+
+    /// Ends the turn without using an attempt, if it has failed because of a service.
+    pub(super) async fn postpone(&self, error: Option<&RuntimeError>) -> Postponing {
+        let failed = error.and_then(|error| Some((error.service_failure()?, error)));
+        let earlier = self.rerun.as_ref().and_then(|rerun| rerun.outage.as_ref());
+        let is_still_down = |outage: &Outage| {
+            failed.is_some_and(|(failure, _)| failure == ServiceFailure::Down(outage.service()))
+        };
+        if let Some(outage) = earlier.filter(|outage| !is_still_down(outage)) {
+            outage.end();
+        }
+        match failed.filter(|_| self.scope.journaled().is_some() && self.scope.check().is_ok()) {
+            None => Postponing::No,
+            Some((ServiceFailure::Crashed, error)) => Box::pin(self.after_crash(error)).await,
+            Some((ServiceFailure::Down(service), error)) => {
+                let now = self.runtime.clock.now();
+                let outage = self.runtime.outages.begin(service, earlier, now);
+                // The error itself names the chat, so it differs for each message.
+                let cause = match error {
+                    RuntimeError::Handler { source, .. } | RuntimeError::Step { source, .. } => {
+                        source.to_string()
+                    }
+                    _ => String::new(),
+                };
+                if outage.take_report(cause, now) {
+                    self.runtime.events.error(Some(self.chat()), error.clone());
+                }
+                Box::pin(self.return_message(Some(outage))).await
+            }
+        }
+    }
+
+    async fn after_crash(&self, error: &RuntimeError) -> Postponing {
+        let is_alone = self.rerun.as_ref().is_some_and(|rerun| rerun.isolation.is_some());
+        if is_alone {
+            self.pause(AFTER_CRASH).await;
+        }
+        match self.count_crash().await {
+            Ok(crashes) if is_alone && crashes >= CRASHES_MAX => Postponing::GivenUp,
+            Ok(_) => {
+                self.runtime.events.error(Some(self.chat()), error.clone());
+                self.return_message(None).await
+            }
+            // An attempt is used instead, so the message cannot be retried indefinitely.
+            Err(error) => {
+                self.runtime.events.error(Some(self.chat()), error);
+                Postponing::No
+            }
+        }
+    }
+
+    async fn count_crash(&self) -> Result<u32, RuntimeError> {
+        let turn = self.scope.turn();
+        let stored = stored_crashes(&self.runtime, turn).await;
+        let stored = stored.map_err(|source| RuntimeError::Store { chat: self.chat(), source })?;
+        let crashes = stored.saturating_add(1);
+        let (row, value) = (crashes_row(turn), crashes.to_string().into_bytes());
+        let put = Op::Put { row, value, expect: Expect::Any, ttl_ms: Some(CRASHES_TTL_MS) };
+        let written = self.written(&[put]).await;
+        written.map_err(|source| RuntimeError::Commit { chat: self.chat(), source })?;
+        Ok(crashes)
+    }
+
+    async fn return_message(&self, outage: Option<Outage>) -> Postponing {
+        let turn = self.scope.turn();
+        // Before the commit, because the new turn can be granted before the commit returns.
+        self.runtime.postponed.insert(turn, outage);
+        if self.runtime.coordinator.reassign(turn, turn.incarnation()).await
+            || turn.check().is_err()
+        {
+            return Postponing::Done;
+        }
+        // The coordinator cannot reassign messages.
+        self.runtime.postponed.take(turn.ticket());
+        Postponing::No
+    }
+}

@@ -1,0 +1,15 @@
+//! The JSON of the handler protocol. Nothing here performs I/O.
+
+pub(super) mod content;
+pub(super) mod field;
+pub(super) mod manifest;
+pub(super) mod op;
+pub(super) mod outcome;
+pub(super) mod request;
+
+/// The version of the protocol.
+pub(super) const VERSION: u32 = 1;
+/// The size of a response, of an operation and of a downloaded file.
+pub(super) const BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The number of replies in one request.
+pub(super) const REPLIES_MAX: usize = 1_000;
