@@ -122,9 +122,11 @@ async fn du3_a_deadline_survives_a_restart_of_all_nodes_and_fires_on_time() {
     while SystemClock.wall_ms() < due_ms {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+    let restarted_ms = SystemClock.wall_ms();
     cluster.restart_all().await;
 
     let bot = open_bot(&store).await;
+    assert!(store.now_ms() + 200 > restarted_ms, "the bot's time lacks the downtime");
     let opened_ms = SystemClock.wall_ms();
     let (turn, message) = next(&bot).await;
     assert!(SystemClock.wall_ms() < opened_ms + 1_000, "the downtime did not count");

@@ -49,6 +49,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 const EVENTS_MAX: usize = 512;
 /// Rows that are read at once: applies wait meanwhile.
 const ROWS_MAX: usize = 64;
+/// A larger jump of the cluster's time is announced without waiting for the next heartbeat.
+const TIME_JUMP_MS: u64 = 100;
 
 type Answering = Pin<Box<dyn Future<Output = (u64, Option<ServerMessage>)> + Send>>;
 
@@ -65,6 +67,8 @@ struct Connection {
     sessions: Vec<(SessionFeed, SessionEvents)>,
     dead_letters: UnboundedReceiver<Effect>,
     heartbeat: Interval,
+    /// The cluster's time in the last heartbeat, and when that was sent.
+    announced: (u64, BootInstant),
     stopped: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Whether the bot knows that the node stops.
     going_away: bool,
@@ -83,6 +87,7 @@ pub(super) fn serve(
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let connection = Connection {
         dead_letters: group.wakeups().dead_letters(),
+        announced: (group.time_ms(), group.clock().now()),
         group,
         body: body.into_data_stream(),
         frames: FrameReader::new(wire::CLIENT_FRAME_BYTES_MAX),
@@ -165,7 +170,23 @@ impl Connection {
                 () = std::future::ready(()), if !self.output.is_empty() => break,
             }
         }
+        self.announce_time_jump();
         Ok(std::mem::take(&mut self.output).into())
+    }
+
+    /// Puts a heartbeat in front of the output if the cluster's time has jumped ahead.
+    ///
+    /// A restarted node continues from the time of its last entry, until a new entry adds the
+    /// downtime. A bot that acted on that entry with the old time would set its timers too early.
+    fn announce_time_jump(&mut self) {
+        let (time_ms, at) = self.announced;
+        let passed = u64::try_from((self.group.clock().now() - at).as_millis()).unwrap_or(u64::MAX);
+        if self.group.time_ms().saturating_sub(time_ms) > passed.saturating_add(TIME_JUMP_MS) {
+            let rest = std::mem::take(&mut self.output);
+            let heartbeat = self.heartbeat();
+            self.write(0, &heartbeat);
+            self.output.extend(rest);
+        }
     }
 
     fn write(&mut self, id: u64, message: &ServerMessage) {
@@ -181,11 +202,10 @@ impl Connection {
         }
     }
 
-    fn heartbeat(&self) -> ServerMessage {
-        ServerMessage::Heartbeat {
-            level: self.group.command_level(),
-            time_ms: self.group.time_ms(),
-        }
+    fn heartbeat(&mut self) -> ServerMessage {
+        let time_ms = self.group.time_ms();
+        self.announced = (time_ms, self.group.clock().now());
+        ServerMessage::Heartbeat { level: self.group.command_level(), time_ms }
     }
 
     /// Writes what happened to a session.
