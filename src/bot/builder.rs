@@ -18,6 +18,7 @@ use super::Bot;
 use super::activity::Activity;
 use super::answers::AnswerOptions;
 use super::calendar::{self, Calendar};
+use super::calls::running::RunningCalls;
 use super::context::Ctx;
 use super::conversation::convo::Convo;
 use super::conversation::flow::{AnyFlow, Flow};
@@ -427,6 +428,7 @@ impl BotBuilder {
             platforms: providers.iter().map(|(id, one)| (id.clone(), one.platform())).collect(),
             providers,
             clock: carriers.coordinator.clock(),
+            running_calls: RunningCalls::new(carriers.coordinator.clock()),
             calendar: Calendar { zone, clock: carriers.coordinator.clock() },
             scheduler: self.scheduler.unwrap_or_else(|| carriers.coordinator.clone()),
             store: carriers.store,

@@ -140,7 +140,7 @@ pub use admin::PeopleError;
 pub use admin::chat_status::{ChatStatus, ConversationStatus};
 pub use admin::signal::SendSignal;
 pub use builder::BotBuilder;
-pub use calls::{AtMostOnce, Call, CallError, Once};
+pub use calls::{AtMostOnce, Call, CallError, Once, RunningCall};
 pub use chat_state::ChatState;
 pub use context::Ctx;
 pub use conversation::{
@@ -291,6 +291,12 @@ impl Bot {
     pub fn reply_backlog(&self) -> Vec<ReplyBacklog> {
         let runtime = &self.life.runtime;
         runtime.sender.backlog.totals(runtime.providers.keys(), runtime.clock.now())
+    }
+
+    /// Returns the [recorded calls](Once) that are running on this replica, oldest first. The list has at
+    /// most 16,384 entries.
+    pub fn running_calls(&self) -> Vec<RunningCall> {
+        self.life.runtime.running_calls.list()
     }
 
     /// Returns this replica's message statistics for the last hour, oldest first. Idle intervals

@@ -11,12 +11,13 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 
 use super::record::{self, Mark, Outcome, Owner, Record};
+use super::running::RunningCalls;
 use super::tally::Tally;
 use crate::coordinator::error::LostReason;
 use crate::store::{
     Authority, CommitError, Consistency, Expect, Feature, Op, RowKey, Store, StoreError,
 };
-use crate::types::Revision;
+use crate::types::{ChatKey, Revision};
 
 /// Removes a job's records if its replica crashed between finishing the last occurrence and deleting them.
 const JOB_TTL_MS: u64 = 90 * 24 * 3_600_000;
@@ -27,6 +28,9 @@ pub(crate) trait Host: Send + Sync {
     fn ledger(&self) -> &Ledger;
 
     fn ledger_row(&self) -> RowKey;
+
+    /// Returns this replica's running calls, and the chat under which to list the host's calls.
+    fn running_calls(&self) -> (&RunningCalls, Option<&ChatKey>);
 
     fn store(&self) -> &dyn Store;
 

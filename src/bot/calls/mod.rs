@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `once`, `error` | the public API |
 //! | `run`, `tally` | one run of a handler, step or job: numbers its calls, and makes or replays each one |
+//! | `running` | lists the calls that are running on this replica |
 //! | `update` | records an update of user state or shared state in the update's own commit |
 //! | `ledger` | the row that holds the records, and which of them a turn's commit deletes |
 //! | `record` | the stored format |
@@ -18,8 +19,10 @@ pub(crate) mod once;
 pub(crate) mod position;
 pub(crate) mod record;
 pub(crate) mod run;
+pub(crate) mod running;
 pub(crate) mod tally;
 pub(crate) mod update;
 
 pub use error::CallError;
 pub use once::{AtMostOnce, Call, Once};
+pub use running::RunningCall;

@@ -89,7 +89,14 @@ impl<'c, T: Serialize + DeserializeOwned + 'c> Once<'c, T> {
             })
         });
         let result_type = without_paths(std::any::type_name::<T>());
-        let request = Request { name, about: None, result_type, at_most_once: false, perform };
+        let request = Request {
+            name,
+            about: None,
+            result_type,
+            at_most_once: false,
+            is_stream: false,
+            perform,
+        };
         Self { run, request, result: PhantomData }
     }
 

@@ -50,6 +50,7 @@ pub(crate) struct Request<'c> {
     pub(crate) about: Option<String>,
     pub(crate) result_type: String,
     pub(crate) at_most_once: bool,
+    pub(crate) is_stream: bool,
     pub(crate) perform: Perform<'c>,
 }
 
@@ -138,6 +139,18 @@ impl Attempt<'_> {
         host.lost_reason().map_or(Ok(()), lost)
     }
 
+    /// Runs the call's closure, and lists the call as running in the meantime.
+    async fn perform(
+        &self,
+        perform: Perform<'_>,
+        key: String,
+        is_stream: bool,
+    ) -> Result<(String, Vec<Op>)> {
+        let (calls, chat) = self.run.host.running_calls();
+        let _started = calls.start(chat, &self.place.name, is_stream);
+        perform(key).await
+    }
+
     async fn unrecorded(&mut self, request: Request<'_>) -> Result<Option<String>> {
         if request.at_most_once && self.place.finished.is_some() {
             return Ok(None);
@@ -147,11 +160,11 @@ impl Attempt<'_> {
         let nonce = || crate::env::uuid().to_string();
         let key = self.key(self.run.tally.lock().nonce.get_or_insert_with(nonce));
         self.place.finished = Some(self.record(Outcome::Begun));
-        Ok(Some((request.perform)(key).await?.0))
+        Ok(Some(self.perform(request.perform, key, request.is_stream).await?.0))
     }
 
     async fn recorded(&mut self, host: &dyn Host, request: Request<'_>) -> Result<Option<String>> {
-        let Request { result_type, at_most_once, perform, .. } = request;
+        let Request { result_type, at_most_once, is_stream, perform, .. } = request;
         self.await_support(host).await?;
         if let Some(finished) = self.place.finished.clone() {
             Box::pin(self.save(host, &finished, &[])).await?;
@@ -185,7 +198,7 @@ impl Attempt<'_> {
         host.permit().valid().await;
         self.check(host)?;
         self.failure = Some("the call was canceled".to_owned());
-        let (result, with) = perform(key).await?;
+        let (result, with) = self.perform(perform, key, is_stream).await?;
         let record = self.record(Outcome::Done { result_type, result: result.clone() });
         self.place.finished = Some(record.clone());
         // Boxed, so that a long call does not hold the memory for its commit.

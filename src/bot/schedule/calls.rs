@@ -8,13 +8,14 @@ use async_trait::async_trait;
 use crate::bot::calls::ledger::{self, Host, Ledger};
 use crate::bot::calls::record::Owner;
 use crate::bot::calls::run::Run;
+use crate::bot::calls::running::RunningCalls;
 use crate::bot::error::Result;
 use crate::bot::events::Event;
 use crate::bot::services::Services;
 use crate::coordinator::error::LostReason;
 use crate::store::row_kinds::JOB_CALLS;
 use crate::store::{Authority, Consistency, RowKey, Store};
-use crate::types::Incarnation;
+use crate::types::{ChatKey, Incarnation};
 
 /// See the module.
 pub(crate) struct JobCalls {
@@ -88,6 +89,10 @@ impl Host for JobCalls {
 
     fn ledger_row(&self) -> RowKey {
         JOB_CALLS.row(&self.id)
+    }
+
+    fn running_calls(&self) -> (&RunningCalls, Option<&ChatKey>) {
+        (&self.services.running_calls, None)
     }
 
     fn store(&self) -> &dyn Store {

@@ -37,6 +37,7 @@ use tokio::sync::Semaphore;
 
 use crate::bot::activity::Activity;
 use crate::bot::calendar::Calendar;
+use crate::bot::calls::running::RunningCalls;
 use crate::bot::conversation::flow::SignalCheck;
 use crate::bot::events::Emitter;
 use crate::bot::options::OnUnknown;
@@ -127,6 +128,7 @@ pub(crate) struct Services {
     pub(crate) events: Emitter,
     /// What it had to do within the last hour.
     pub(crate) activity: Activity,
+    pub(crate) running_calls: RunningCalls,
     /// Conversations that wait in this process's memory.
     pub(crate) chats: LiveChats,
     pub(crate) intake: Intake,

@@ -12,6 +12,7 @@ use super::state::TurnRun;
 use crate::bot::calls::ledger::{Host, Ledger, Remains};
 use crate::bot::calls::record::{Mark, Owner};
 use crate::bot::calls::run::Run;
+use crate::bot::calls::running::RunningCalls;
 use crate::bot::calls::{Call, Once};
 use crate::bot::chat_state::ChatState;
 use crate::bot::conversation::checkpoint::Checkpoint;
@@ -26,6 +27,7 @@ use crate::bot::user_state::{SharedState, UserState};
 use crate::coordinator::error::LostReason;
 use crate::store::row_kinds::CALLS;
 use crate::store::{Authority, Consistency, RowKey, Store};
+use crate::types::ChatKey;
 
 #[async_trait]
 impl Host for Scope {
@@ -35,6 +37,10 @@ impl Host for Scope {
 
     fn ledger_row(&self) -> RowKey {
         CALLS.of(self.chat())
+    }
+
+    fn running_calls(&self) -> (&RunningCalls, Option<&ChatKey>) {
+        (&self.services().running_calls, Some(self.chat()))
     }
 
     fn store(&self) -> &dyn Store {
