@@ -12,7 +12,8 @@
 # python   `pip install clients/python` installs the SDK without a binary.
 # macos    The library and the binary type-check for Apple silicon. Needs micromamba, which installs the
 #          toolchain.
-# upgrade  A cluster of each released binary is upgraded node by node under load.
+# upgrade  A cluster of each released binary is upgraded node by node under load. From protocol
+#          version 8 on, it is also rolled back before the upgrade is finalized.
 #
 # Needs the git history, and writes only to the target directory. `up` listens on three consecutive
 # ports from each of PUBLIC_PORT and CLUSTER_PORT (default: 18101 and 19101).

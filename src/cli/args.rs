@@ -12,6 +12,7 @@ use super::failure::Failure;
 use super::node_args::{CallArgs, HandlerArgs, LeaveArgs, RunArgs, TuningArgs};
 use super::nodes::{DrainArgs, ReplaceArgs};
 use super::operate::{CanStopArgs, ChatArgs, ChatVerb, Dead, TopArgs};
+use super::upgrade::Upgrade;
 use crate::config::Layers;
 
 // No doc comment: clap would use it as the help text.
@@ -74,6 +75,9 @@ pub(crate) enum Verb {
     CanStop(CanStopArgs),
     /// Move a node's work to other nodes, and wait until it can be stopped
     Drain(DrainArgs),
+    /// Complete an upgrade of Botmesh that waits for manual finalization
+    #[command(subcommand)]
+    Upgrade(Upgrade),
     /// Take a snapshot of a node's state immediately
     Snapshot(CallArgs),
     /// Back up a running cluster to a file
@@ -208,6 +212,7 @@ impl Cli {
             Verb::Restore(args) => args.node.layer(&mut layers),
             Verb::Recover(args) => args.layer(&mut layers),
             Verb::CanStop(args) => args.call.layer(&mut layers),
+            Verb::Upgrade(Upgrade::Finalize(args)) => args.call.layer(&mut layers),
             Verb::Drain(args) => args.call.layer(&mut layers),
             Verb::Replace(args) => args.call.layer(&mut layers),
             Verb::Top(args) => args.call.layer(&mut layers),

@@ -82,6 +82,8 @@ pub(crate) async fn doctor(
                 found.extend(clock(&client, &node.name, &node.address).await);
             }
             found.extend(replication(&client, &status, &json).await);
+            let pending = super::upgrade::pending(&json);
+            found.extend(pending.map(|text| finding("upgrade", Verdict::Poor, text)));
         }
         (_, Err(why)) => {
             found.push(finding(

@@ -88,6 +88,8 @@ impl Probe for Health {
         text.gauge("botmesh_failure_tolerance", help, status.failure_tolerance.unwrap_or(0));
         let help = "1 if there is a leader and a majority of the voters accepts its entries";
         text.gauge("botmesh_can_commit", help, u64::from(report.can_commit));
+        let help = "1 if a node supports a newer protocol version than the cluster uses";
+        text.gauge("botmesh_upgrade_pending", help, u64::from(report.upgrade.pending));
         if let Some(free) = report.disk_free_bytes {
             text.gauge("botmesh_disk_free_bytes", "Free space on the data directory's disk", free);
         }

@@ -48,6 +48,7 @@ pub(crate) mod status;
 pub(crate) mod stored_files;
 pub(crate) mod supervise;
 pub(crate) mod up;
+pub(crate) mod upgrade;
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -200,6 +201,7 @@ fn dispatch(
         Verb::Dead(what) => call(operate::dead(&settings, what)),
         Verb::CanStop(args) => call(operate::can_stop(&settings, args)),
         Verb::Drain(args) => call(nodes::drain(&settings, args)),
+        Verb::Upgrade(upgrade::Upgrade::Finalize(args)) => call(upgrade::finalize(&settings, args)),
         Verb::Replace(args) => call(nodes::replace(&settings, args)),
         Verb::Snapshot(args) => call(nodes::snapshot(&settings, args)),
         Verb::Backup(args) => call(backup::backup(&settings, args)),

@@ -89,6 +89,8 @@ pub(crate) struct TuningArgs {
     /// Keep this node's vote when shutting down, even if the cluster then loses its quorum
     #[arg(long)]
     no_demote_on_stop: bool,
+    #[arg(long, value_name = "MODE")]
+    finalize_upgrade: Option<String>,
     #[arg(long, value_name = "TIME")]
     dedupe_window: Option<String>,
     #[arg(long, value_name = "N")]
@@ -203,6 +205,7 @@ impl TuningArgs {
         layers.flag("beat", self.beat.clone());
         layers.flag("demote_after", self.demote_after.clone());
         layers.flag("demote_on_stop", self.no_demote_on_stop.then(|| "false".to_owned()));
+        layers.flag("finalize_upgrade", self.finalize_upgrade.clone());
         layers.flag("dedupe_window", self.dedupe_window.clone());
         layers.flag("dedupe_ids", self.dedupe_ids.clone());
         layers.flag("snapshot_every", self.snapshot_every.clone());

@@ -21,7 +21,7 @@ use super::frame::Program;
 use super::health::Health;
 use super::node_bot::{Draft, prefix};
 use super::output::say;
-use super::{encryption, ports, public_routes, secret, status};
+use super::{encryption, ports, public_routes, secret, status, upgrade};
 use crate::bot::{Bot, BotBuilder, BotError};
 use crate::config::{Beginning, HostPort, Layers, Settings};
 use crate::raft::{Node, NodeError, NodeLimits, NodeOptions, OpenError, Secret, Start, Timing};
@@ -90,7 +90,7 @@ async fn life(
     let ports = bind(settings)?;
     let keys = Keys::read(settings, &ports.advertise)?;
     let node = tokio::select! {
-        node = open(settings, &name, &ports.advertise, &keys) => node?,
+        node = open(settings, layers, &name, &ports.advertise, &keys) => node?,
         // It may be waiting for room on its disk. It serves nobody yet.
         () = signals.next() => return Ok(()),
     };
@@ -201,6 +201,7 @@ impl Keys {
 
 async fn open(
     settings: &Settings,
+    layers: &Layers,
     name: &str,
     advertise: &HostPort,
     keys: &Keys,
@@ -233,7 +234,7 @@ async fn open(
         tls: keys.tls.clone(),
         ..NodeOptions::new(name, &settings.dir, advertise.to_string(), keys.secret.clone())
     };
-    Node::open(options).await.map_err(refused)
+    Node::open_with(options, upgrade::mode(layers)?).await.map_err(refused)
 }
 
 fn refused(error: NodeError) -> Failure {

@@ -12,7 +12,7 @@ use super::client::{Client, columns, pretty};
 use super::failure::Failure;
 use super::frame::Program;
 use super::node_args::CallArgs;
-use super::stored_files;
+use super::{stored_files, upgrade};
 use crate::config::{HostPort, Settings};
 use crate::raft::{NodeStatus, Role, Status};
 use crate::types::NodeId;
@@ -69,6 +69,7 @@ pub(crate) async fn show(settings: &Settings, args: &CallArgs) -> Result<String,
         return Ok(pretty(&value));
     }
     let table = table(&status, &describe(&client, &status).await);
+    let table = table + &upgrade::pending(&value).map(|line| line + "\n").unwrap_or_default();
     Ok(table + &takeover_line(&value) + &stored_files::status_lines(&value))
 }
 

@@ -231,6 +231,13 @@ pub const KEYS: &[Key] = &[
          quorum.",
     ),
     key(
+        "finalize_upgrade",
+        "auto",
+        "When an upgrade of Botmesh becomes irreversible: `auto` or `manual`. With `auto`, the \
+         cluster switches to the new protocol version once every node supports it. If any node \
+         uses `manual`, you can roll back until you run `upgrade finalize`.",
+    ),
+    key(
         "dedupe_window",
         "7d",
         "How long message ids are remembered for deduplication. Use the same value on all \

@@ -10,6 +10,7 @@
 mod address;
 mod encryption;
 mod error;
+mod finalize;
 mod handler;
 mod keys;
 mod layers;
@@ -23,6 +24,7 @@ use std::time::Duration;
 
 pub use address::HostPort;
 pub use error::{Error, Place};
+pub(crate) use finalize::is_finalization_manual;
 pub(crate) use handler::{HandlerSettings, is_loopback, is_loopback_url};
 pub use keys::{KEYS, Key, find};
 pub use layers::Layers;
@@ -129,6 +131,7 @@ impl Settings {
         let public_peers = layers.read("public_peers", origins)?.unwrap_or_default();
         let lease = duration(layers, "lease", "15s", LEASE)?;
         TakeoverSetting::read(layers, lease)?;
+        is_finalization_manual(layers)?;
         Ok(Self {
             name: layers.read("name", name)?,
             dir: layers.read("dir", path)?.unwrap_or_else(|| PathBuf::from(".botmesh")),

@@ -66,7 +66,7 @@ pub enum Unavailable {
     /// A node runs a version that does not support the command. Older commands still work.
     #[error(
         "the command requires protocol version {needs} on every node, but node {node} supports \
-         version {knows}; upgrade that node and retry"
+         version {knows}; upgrade that node, finalize the upgrade if it is manual, and retry"
     )]
     TooNew {
         /// The protocol version that the command requires.

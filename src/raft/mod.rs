@@ -55,7 +55,7 @@ pub use backup::restore::{Restored, known_peers, recover, restore};
 pub use backup::verify as verify_backup;
 pub use error::NodeError;
 pub use node::Node;
-pub use node::options::{NodeLimits, NodeOptions, Start, Timing};
+pub use node::options::{FinalizeUpgrade, NodeLimits, NodeOptions, Start, Timing};
 pub use proposals::applied::ApplyHook;
 pub use storage::boots::RestoredDirectory;
 pub use storage::data_dir::{Boot, DataDir, Identity, KnownPeer};

@@ -185,6 +185,11 @@ impl Node {
         self.program = binary();
     }
 
+    /// Makes its next start run another program.
+    pub fn use_program(&mut self, program: &Path) {
+        self.program = program.to_owned();
+    }
+
     /// Whether its process has been started and not ended by the test.
     pub fn runs(&self) -> bool {
         self.child.is_some()

@@ -23,6 +23,7 @@ use super::messages::{
 };
 use super::report::StatusReport;
 use super::status::{ASK, NodeStatus};
+use super::upgrade::{self, FINALIZE_PATH, FinalizeAnswer, FinalizeRequest};
 use crate::group::file_records::{self, FileKey};
 use crate::machine::Machine;
 use crate::raft::backup::{MISSING_HEADER, write as write_backup};
@@ -64,6 +65,7 @@ pub(crate) fn routes() -> Router<Arc<NodeState>> {
         .route("/cluster/leave", post(leave))
         .route("/cluster/replace", post(replace_dead))
         .route("/cluster/yield-leader", post(yield_leader))
+        .route(FINALIZE_PATH, post(finalize_upgrade))
         .route("/cluster/snapshot", post(snapshot))
         .route("/cluster/backup", get(backup))
         .route(DEATH_PATH, post(declare_dead))
@@ -398,6 +400,23 @@ async fn replace_dead(
     let ReplaceRequest { node_id, by, membership } = request;
     let replaced = replace::replace(&member, node_id, by, membership).await?;
     Ok(Json(ReplaceAnswer { node_id, by: replaced.by, voters: replaced.voters }))
+}
+
+async fn finalize_upgrade(
+    State(inner): State<Arc<NodeState>>,
+    headers: HeaderMap,
+    body: Result<Json<FinalizeRequest>, JsonRejection>,
+) -> Result<Json<FinalizeAnswer>, Problem> {
+    let request = taken(body)?;
+    // Checked before forwarding, because a leader that is not upgraded does not have this route.
+    let plan = upgrade::plan(&inner).await?;
+    if request.dry_run || plan.from == plan.to {
+        return Ok(Json(plan));
+    }
+    match at_leader(&inner, &headers, FINALIZE_PATH, &request, PASS_WITHIN).await? {
+        Turn::Mine(member) => upgrade::finalize(&member, plan).await.map(Json),
+        Turn::Done(answer) => Ok(Json(answer)),
+    }
 }
 
 /// How long a snapshot is waited for; a large one goes on after that.

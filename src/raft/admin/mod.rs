@@ -6,3 +6,4 @@ pub(crate) mod describe;
 pub(crate) mod messages;
 pub(crate) mod report;
 pub(crate) mod status;
+pub(crate) mod upgrade;

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use serde::Serialize;
 
 use super::status::Status;
+use super::upgrade::UpgradeReport;
 use crate::raft::blobs::report::FileReport;
 use crate::raft::member::Leader;
 use crate::raft::membership::tolerance;
@@ -27,6 +28,7 @@ pub(crate) struct StatusReport {
     /// The free space on the disk of this node's data directory.
     pub(crate) disk_free_bytes: Option<u64>,
     pub(crate) files: FileReport,
+    pub(crate) upgrade: UpgradeReport,
     /// The takeover wait of each session that has one, by incarnation.
     takeover_waits_ms: BTreeMap<u64, u64>,
 }
@@ -65,6 +67,7 @@ impl NodeState {
                 .ok()
                 .filter(|_| !self.options.is_simulated()),
             files: self.known_files(&status),
+            upgrade: self.upgrade_report(&status),
             status,
         }
     }

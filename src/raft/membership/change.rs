@@ -423,6 +423,8 @@ pub(crate) fn caught_up(member: &Member, seen: &StoredMembership) -> Vec<NodeId>
     let levels = &member.peers.levels;
     let announced = |id| if id == member.id() { Some(levels.own) } else { levels.of(id) };
     let least = seen.membership().voter_ids().filter_map(announced).min();
+    // Until an upgrade is finalized, a node that was rolled back is as good as any other.
+    let least = least.filter(|_| member.survey().manual().is_none());
     let needs = member.command_level().max(least.unwrap_or(LEVEL_LOWEST));
     let understands = |id: &NodeId| levels.of(*id).unwrap_or(LEVEL_LOWEST) >= needs;
     let learners = seen.membership().learner_ids();

@@ -1,6 +1,6 @@
 //! Which commands each peer's program knows, by its own word.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::AtomicU32;
 
 use axum::http::HeaderValue;
@@ -12,7 +12,18 @@ use crate::raft::transport::wire::Header;
 use crate::types::NodeId;
 
 /// Where a level is announced: `OWN`, or `OWN NODE=LEVEL` with the voter that holds the group back.
+/// A node that waits for manual finalization appends [`MANUAL`].
 pub(crate) const HEADER: &str = "botmesh-level";
+/// Earlier versions ignore this word. As leaders, they raise the version only as far as they support it.
+const MANUAL: &str = "manual";
+
+/// The announcement of one process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Support {
+    pub(crate) level: u32,
+    /// Whether the agreed level may rise only when an operator finalizes the upgrade.
+    pub(crate) is_manual: bool,
+}
 
 /// A voter that holds the group back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +38,10 @@ pub(crate) struct Lag {
 pub(crate) struct Levels {
     /// What this node's program knows.
     pub(crate) own: u32,
+    /// Whether this node waits for manual finalization.
+    pub(crate) is_manual: bool,
     /// What each peer's process said.
-    said: Mutex<HashMap<NodeId, (Uuid, u32)>>,
+    said: Mutex<HashMap<NodeId, (Uuid, Support)>>,
     /// Who holds the group back: this node's own judgement where it leads, else the leader's.
     lag: Mutex<Option<Lag>>,
     /// The agreed level, as far as it was looked up.
@@ -42,29 +55,40 @@ pub(crate) fn announced(said: &HeaderValue) -> Option<u32> {
 
 /// The voter an announcement names.
 fn lag_of(said: &HeaderValue) -> Option<Lag> {
-    let (node, level) = said.to_str().ok()?.split_once(' ')?.1.split_once('=')?;
+    let (node, level) = said.to_str().ok()?.split(' ').nth(1)?.split_once('=')?;
     Some(Lag { node: node.parse().ok()?, level: level.parse().ok()? })
+}
+
+fn support_of(said: &HeaderValue) -> Option<Support> {
+    Some(Support { level: announced(said)?, is_manual: said.to_str().ok()?.ends_with(MANUAL) })
 }
 
 impl Levels {
     pub(crate) fn new(own: u32) -> Self {
         Self {
             own,
+            is_manual: false,
             said: Mutex::default(),
             lag: Mutex::new(None),
             agreed: AtomicU32::new(LEVEL_LOWEST),
         }
     }
 
+    pub(crate) fn manual(self, is_manual: bool) -> Self {
+        Self { is_manual, ..self }
+    }
+
     /// What this node says with each message.
     pub(crate) fn announcement(&self) -> HeaderValue {
-        match self.lag() {
-            None => HeaderValue::from(self.own),
-            Some(Lag { node, level }) => {
-                HeaderValue::try_from(format!("{} {node}={level}", self.own))
-                    .expect("digits are valid in a header")
-            }
+        let mut text = match self.lag() {
+            None if !self.is_manual => return HeaderValue::from(self.own),
+            None => self.own.to_string(),
+            Some(Lag { node, level }) => format!("{} {node}={level}", self.own),
+        };
+        if self.is_manual {
+            text.extend([" ", MANUAL]);
         }
+        HeaderValue::try_from(text).expect("digits and letters are valid in a header")
     }
 
     /// A process of this peer was met: what another process of it said counts no longer.
@@ -77,8 +101,8 @@ impl Levels {
 
     /// A process of this peer sent a message with this announcement, or without one.
     pub(crate) fn heard(&self, peer: NodeId, nonce: Uuid, said: Option<&HeaderValue>) {
-        match said.and_then(announced) {
-            Some(level) => drop(self.said.lock().insert(peer, (nonce, level))),
+        match said.and_then(support_of) {
+            Some(support) => drop(self.said.lock().insert(peer, (nonce, support))),
             None => drop(self.said.lock().remove(&peer)),
         }
     }
@@ -91,7 +115,21 @@ impl Levels {
 
     /// What this peer's process said, if anything.
     pub(crate) fn of(&self, peer: NodeId) -> Option<u32> {
-        self.said.lock().get(&peer).map(|(_, level)| *level)
+        self.said.lock().get(&peer).map(|(_, support)| support.level)
+    }
+
+    /// Returns the announcements of these nodes as of one instant, so that a node's level is never used without its
+    /// request for manual finalization.
+    pub(crate) fn survey(&self, own: NodeId, nodes: impl Iterator<Item = NodeId>) -> Survey {
+        let said = self.said.lock();
+        let support = |id| {
+            if id == own {
+                Some(Support { level: self.own, is_manual: self.is_manual })
+            } else {
+                said.get(&id).map(|(_, support)| *support)
+            }
+        };
+        Survey(nodes.map(|id| (id, support(id))).collect())
     }
 
     /// Who holds the group back, as far as this node knows.
@@ -102,14 +140,34 @@ impl Levels {
     pub(crate) fn hold_back(&self, lag: Option<Lag>) {
         *self.lag.lock() = lag;
     }
+}
 
-    /// The voter that knows least.
-    pub(crate) fn least(&self, own: NodeId, voters: impl Iterator<Item = NodeId>) -> Option<Lag> {
-        let level = |id| match id == own {
-            true => self.own,
-            false => self.of(id).unwrap_or(LEVEL_LOWEST),
+/// Each node's announcement, if it has sent one.
+#[derive(Debug)]
+pub(crate) struct Survey(BTreeMap<NodeId, Option<Support>>);
+
+impl Survey {
+    pub(crate) fn of(&self, node: NodeId) -> Option<Support> {
+        *self.0.get(&node)?
+    }
+
+    /// Returns the node with the lowest level.
+    pub(crate) fn least(&self) -> Option<Lag> {
+        let lag = |(&node, support): (&NodeId, &Option<Support>)| Lag {
+            node,
+            level: support.map_or(LEVEL_LOWEST, |support| support.level),
         };
-        voters.map(|node| Lag { node, level: level(node) }).min_by_key(|lag| (lag.level, lag.node))
+        self.0.iter().map(lag).min_by_key(|lag| (lag.level, lag.node))
+    }
+
+    /// Returns the highest level that a node supports.
+    pub(crate) fn newest(&self) -> u32 {
+        self.0.values().flatten().map(|support| support.level).max().unwrap_or(LEVEL_LOWEST)
+    }
+
+    /// Returns a node that waits for manual finalization.
+    pub(crate) fn manual(&self) -> Option<NodeId> {
+        self.0.keys().copied().find(|node| self.of(*node).is_some_and(|support| support.is_manual))
     }
 }
 
@@ -127,7 +185,7 @@ mod tests {
     #[test]
     fn m5_who_has_said_nothing_knows_the_lowest_level() {
         let levels = Levels::new(4);
-        let least = || levels.least(1, [1, 2, 3].into_iter()).unwrap();
+        let least = || levels.survey(1, [1, 2, 3].into_iter()).least().unwrap();
         assert_eq!(least(), Lag { node: 2, level: LEVEL_LOWEST });
         levels.heard(2, ONE, say("4").as_ref());
         assert_eq!(least(), Lag { node: 3, level: LEVEL_LOWEST });

@@ -11,6 +11,9 @@
 //!   another answers in its place: whoever comes back may have come back with an older program.
 //! * The level is raised under [`Member::change`], over all nodes of the membership in effect, learners
 //!   included; and no learner becomes a voter that is below it.
+//! * While any node asks for manual finalization, only [`finalize`] raises the level (guarantee FN1). The request
+//!   travels with each announcement, so no leader can learn a node's level without it. A new cluster has no earlier
+//!   version to return to, so its first level is always agreed automatically.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,15 +21,17 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 
-use super::levels::Lag;
+use super::levels::{Lag, Survey};
 use crate::clock::BootInstant;
-use crate::group::Unavailable;
+use crate::group::{ExecuteError, Unavailable};
 use crate::machine::{Command, LEVEL_LOWEST};
 use crate::raft::member::{Leader, Member};
 use crate::raft::types::Role;
 
 /// How often a leader whose group is below its own level looks whether it may be raised.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The same while the leader waits for an operator, which can take days.
+const HELD_POLL: Duration = Duration::from_millis(500);
 /// How long a voter may say nothing before it is taken for one that holds the group back, and how
 /// long a command above the level waits for it to be raised where nobody is known to.
 const SILENT_MAX: Duration = Duration::from_secs(4);
@@ -45,6 +50,21 @@ impl Member {
         let agreed = self.state.read(crate::machine::Machine::level);
         levels.agreed.fetch_max(agreed, Ordering::Relaxed);
         agreed
+    }
+
+    /// Returns the announcements of all nodes. Learners count, because they apply the log and run bots.
+    pub(crate) fn survey(&self) -> Survey {
+        let membership = self.membership();
+        self.peers.levels.survey(self.id(), membership.membership().nodes().map(|(id, _)| *id))
+    }
+
+    /// Returns the agreed level after applying all committed entries. A node that is still replaying its log reports
+    /// too low a level, and may look like a member of a new cluster.
+    pub(crate) async fn committed_level(&self) -> Result<u32, Unavailable> {
+        let caught_up = async { self.applied(self.read_index().await?).await };
+        let timeout = Unavailable::Timeout { waited: RAISE_WITHIN };
+        tokio::time::timeout(RAISE_WITHIN, caught_up).await.map_err(|_| timeout)??;
+        Ok(self.command_level())
     }
 
     /// Returns once all voters understand a command, or why it cannot be proposed. Nothing is waited
@@ -108,6 +128,7 @@ pub(crate) async fn tend(member: Arc<Member>) {
     let mut metrics = member.raft.server_metrics();
     let mut held: Option<(Lag, BootInstant)> = None;
     let mut said = None;
+    let mut has_logged_manual = false;
     loop {
         let leads = member.role() == Role::Leader;
         let agreed = member.command_level();
@@ -123,9 +144,23 @@ pub(crate) async fn tend(member: Arc<Member>) {
             }
             continue;
         }
-        let least = oldest_node(&member);
+        let survey = member.survey();
+        let least = survey.least();
         if least.is_some_and(|least| least.level > agreed) {
             held = None;
+            if let Some(node) = survey.manual().filter(|_| agreed > LEVEL_LOWEST) {
+                levels.hold_back(Some(Lag { node, level: agreed }));
+                if !std::mem::replace(&mut has_logged_manual, true) {
+                    tracing::info!(
+                        node,
+                        "all nodes are upgraded, but the cluster stays on protocol version \
+                         {agreed} because `finalize_upgrade` is manual; run `botmesh upgrade \
+                         finalize` when you no longer need to roll back"
+                    );
+                }
+                tokio::time::sleep(HELD_POLL).await;
+                continue;
+            }
             levels.hold_back(None);
             raise(&member).await;
         } else if let Some(least) = least {
@@ -152,26 +187,36 @@ pub(crate) async fn tend(member: Arc<Member>) {
     }
 }
 
-/// Returns the node with the lowest protocol version. Learners count, because they apply the log and run bots.
-fn oldest_node(member: &Member) -> Option<Lag> {
-    let membership = member.membership();
-    member.peers.levels.least(member.id(), membership.membership().nodes().map(|(id, _)| *id))
-}
-
-/// Raises the level as far as every node goes.
+/// Raises the level as far as every node goes, unless that is left to an operator.
 async fn raise(member: &Member) {
     let _one_at_a_time = member.change.lock().await;
     // Another change may have been under way.
-    let Some(level) = oldest_node(member).map(|least| least.level) else { return };
+    let survey = member.survey();
+    let Some(level) = survey.least().map(|least| least.level) else { return };
     if level <= member.command_level() {
         return;
     }
-    let deadline = member.clock.now() + RAISE_WITHIN;
-    let command = Command::RaiseLevel { level };
-    match member.proposals.execute(command, None, deadline).await {
-        Ok(_) => tracing::info!(level, "raised the cluster's protocol version"),
-        Err(error) => {
-            tracing::debug!(level, %error, "failed to raise the protocol version; will retry")
-        }
+    if survey.manual().is_some() && !matches!(member.committed_level().await, Ok(LEVEL_LOWEST)) {
+        return;
     }
+    if let Err(error) = propose(member, level).await {
+        tracing::debug!(level, %error, "failed to raise the protocol version; will retry");
+    }
+}
+
+/// Raises the level for an operator. Returns a node that does not support it instead, if there is one.
+pub(crate) async fn finalize(member: &Member, level: u32) -> Result<Option<Lag>, ExecuteError> {
+    let _one_at_a_time = member.change.lock().await;
+    let older = member.survey().least().filter(|least| least.level < level);
+    if older.is_none() {
+        propose(member, level).await?;
+    }
+    Ok(older)
+}
+
+async fn propose(member: &Member, level: u32) -> Result<(), ExecuteError> {
+    let deadline = member.clock.now() + RAISE_WITHIN;
+    member.proposals.execute(Command::RaiseLevel { level }, None, deadline).await?;
+    tracing::info!(level, "raised the cluster's protocol version");
+    Ok(())
 }

@@ -56,6 +56,7 @@ use crate::raft::transport::revocation::serve_until_revoked;
 use crate::task::Tasks;
 use crate::types::{Incarnation, NodeId, ProcessToken, check_name};
 use crate::{supervise, watch};
+use options::FinalizeUpgrade;
 use options::NodeOptions;
 use shared::{NodeState, Phase};
 
@@ -76,6 +77,18 @@ impl Node {
     ///
     /// Fails if the options are invalid, the data directory cannot be used or Raft fails to start.
     pub async fn open(options: NodeOptions) -> Result<Self, NodeError> {
+        Self::open_with(options, FinalizeUpgrade::Auto).await
+    }
+
+    /// Opens a node like [`Node::open`], and sets when upgrades are finalized.
+    ///
+    /// # Errors
+    ///
+    /// Fails for the same reasons as [`Node::open`].
+    pub async fn open_with(
+        options: NodeOptions,
+        finalize: FinalizeUpgrade,
+    ) -> Result<Self, NodeError> {
         check_name("node name", &options.name)
             .map_err(|error| NodeError::Options(error.to_string()))?;
         options.machine.check().map_err(NodeError::Options)?;
@@ -104,6 +117,7 @@ impl Node {
             stop: CancellationToken::new(),
             tasks: Tasks::default(),
             options,
+            finalize,
         });
         inner.begin(dir).await?;
         Ok(Self { inner })

@@ -131,6 +131,19 @@ impl Default for NodeLimits {
     }
 }
 
+/// When a cluster switches to a newer protocol version, after which its nodes cannot be rolled back.
+///
+/// Pass it to [`Node::open_with`](super::Node::open_with).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FinalizeUpgrade {
+    /// As soon as every node supports the newer version, unless another node uses `Manual`.
+    #[default]
+    Auto,
+    /// When an operator runs `botmesh upgrade finalize`. A new cluster still starts on the newest version.
+    Manual,
+}
+
 /// Options for [`Node::open`](crate::raft::Node::open). Use `..NodeOptions::new(name, dir,
 /// advertise, secret)` to fill in the defaults.
 #[derive(Clone, Debug)]

@@ -6,7 +6,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::options::NodeOptions;
+use super::options::{FinalizeUpgrade, NodeOptions};
 use crate::clock::BootInstant;
 use crate::group::{ExecuteError, Unavailable, Wakeups};
 use crate::machine::Command;
@@ -40,6 +40,7 @@ pub(crate) enum Phase {
 #[derive(Debug)]
 pub(crate) struct NodeState {
     pub(crate) options: NodeOptions,
+    pub(crate) finalize: FinalizeUpgrade,
     pub(crate) clients: Clients,
     pub(crate) wakeups: Wakeups,
     /// Names the process it runs in.

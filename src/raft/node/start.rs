@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::Raft;
 
-use super::options::{NodeOptions, Start};
+use super::options::{FinalizeUpgrade, NodeOptions, Start};
 use super::raft_settings::settings;
 use super::shared::{NodeState, Phase, blocking};
 use super::stores::Stores;
@@ -177,7 +177,8 @@ impl NodeState {
             self.clients.clone(),
             clock.clone(),
             self.options.advertise.clone(),
-            Levels::new(self.options.command_level),
+            Levels::new(self.options.command_level)
+                .manual(self.finalize == FinalizeUpgrade::Manual),
         );
         let settings = settings(&timing, &limits).map_err(NodeError::Options)?;
         let network = Network::new(peers.clone(), state.snapshots().clone(), timing);
