@@ -50,6 +50,7 @@ use super::turn::outages::Outages;
 use super::turn::postpone::Postponed;
 use super::turn::runtime::{RetryIf, Runtime};
 use super::turn::step_timer::StepTimer;
+use super::work_metrics::WorkMetrics;
 use crate::content::Content;
 use crate::coordinator::{Coordinator, CoordinatorOptions, MemoryCoordinator, Pulse, Sticky};
 use crate::group::MemoryHub;
@@ -424,6 +425,7 @@ impl BotBuilder {
             signals,
             page: self.page,
             send_hooks: self.send_hooks,
+            metrics: WorkMetrics::new(providers.keys()),
             begin_turn: OnceLock::new(),
             platforms: providers.iter().map(|(id, one)| (id.clone(), one.platform())).collect(),
             providers,

@@ -96,6 +96,7 @@
 pub(crate) mod activity;
 pub(crate) mod admin;
 pub(crate) mod answers;
+pub(crate) mod arrival_times;
 pub(crate) mod builder;
 pub(crate) mod calendar;
 pub(crate) mod calls;
@@ -122,6 +123,7 @@ pub(crate) mod schedule;
 pub(crate) mod services;
 pub(crate) mod turn;
 pub(crate) mod user_state;
+pub(crate) mod work_metrics;
 
 use std::fmt;
 use std::sync::Arc;

@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::handler::Handler;
+use super::node_metrics::NodeMetrics;
 use crate::bot::Bot;
 use crate::http::cluster::Probe;
 use crate::http::descriptors::Doors;
@@ -14,6 +15,7 @@ use crate::raft::{Node, Role};
 pub(crate) struct Health {
     node: Node,
     doors: Doors,
+    metrics: NodeMetrics,
     handler: Option<Handler>,
     // Set once, read by every probe.
     bot_ready: AtomicBool,
@@ -22,8 +24,20 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    pub(crate) fn new(node: Node, doors: Doors, handler: Option<Handler>) -> Self {
-        Self { node, doors, handler, bot_ready: AtomicBool::new(false), bot: OnceLock::new() }
+    pub(crate) fn new(
+        node: Node,
+        doors: Doors,
+        handler: Option<Handler>,
+        metrics: NodeMetrics,
+    ) -> Self {
+        Self {
+            node,
+            doors,
+            metrics,
+            handler,
+            bot_ready: AtomicBool::new(false),
+            bot: OnceLock::new(),
+        }
     }
 
     /// There is a bot, whose figures are published from now on.
@@ -120,6 +134,7 @@ impl Probe for Health {
         text.counter("botmesh_scrub_faults_total", help, faults);
         let help = "Takeovers that this node committed as the Raft leader";
         text.counter("botmesh_takeovers_total", help, self.node.takeovers());
+        self.metrics.write(text, status.role);
         self.doors.measure(text);
         if let Some(bot) = self.bot.get() {
             metrics::write_bot(text, bot);

@@ -36,6 +36,7 @@ pub(crate) mod log_limit;
 pub(crate) mod new;
 pub(crate) mod node_args;
 pub(crate) mod node_bot;
+pub(crate) mod node_metrics;
 pub(crate) mod nodes;
 pub(crate) mod operate;
 pub(crate) mod output;

@@ -20,6 +20,7 @@ use super::failure::Failure;
 use super::frame::Program;
 use super::health::Health;
 use super::node_bot::{Draft, prefix};
+use super::node_metrics::NodeMetrics;
 use super::output::say;
 use super::{encryption, ports, public_routes, secret, status, upgrade};
 use crate::bot::{Bot, BotBuilder, BotError};
@@ -286,7 +287,9 @@ impl Parts {
         let (public, public_port) = local(&ports.public)?;
         let (cluster, _) = local(&ports.cluster)?;
         let doors = http::descriptors::Doors::new();
-        let health = Arc::new(Health::new(node.clone(), doors.clone(), program.handler.clone()));
+        let metrics = NodeMetrics::new(&node, settings, &program);
+        let health =
+            Arc::new(Health::new(node.clone(), doors.clone(), program.handler.clone(), metrics));
         let (operated, exposure) = (http::operate::Operated::default(), Exposure::default());
         let console = http::console::Console::new(
             node.clone(),

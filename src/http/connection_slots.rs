@@ -19,6 +19,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
+use axum::http::StatusCode;
 use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -26,6 +27,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::status_counts::StatusCounts;
 use crate::tls::stream::Stream;
 
 /// So long a new connection may take to say what it wants before it can lose its place: the head of its
@@ -48,6 +50,7 @@ struct Shared {
     table: Mutex<Table>,
     refused: AtomicU64,
     displaced: AtomicU64,
+    responses: StatusCounts,
 }
 
 #[derive(Debug, Default)]
@@ -102,7 +105,13 @@ impl ConnectionSlots {
     /// Creates `max` free slots.
     pub fn new(max: usize) -> Self {
         let table = Mutex::default();
-        Self(Arc::new(Shared { max, table, refused: 0.into(), displaced: 0.into() }))
+        Self(Arc::new(Shared {
+            max,
+            table,
+            refused: 0.into(),
+            displaced: 0.into(),
+            responses: StatusCounts::new(),
+        }))
     }
 
     /// Returns the total number of slots.
@@ -124,6 +133,11 @@ impl ConnectionSlots {
     /// Returns the number of idle connections closed to free a slot.
     pub fn displaced(&self) -> u64 {
         self.0.displaced.load(Relaxed)
+    }
+
+    /// Returns the counts of the responses on this listener's connections.
+    pub(super) fn responses(&self) -> &StatusCounts {
+        &self.0.responses
     }
 
     /// Counts a connection that is refused.
@@ -206,6 +220,10 @@ impl Drop for ConnectionSlot {
 pub(super) struct Busy(Arc<ConnectionSlot>);
 
 impl Busy {
+    pub(super) fn count_response(&self, status: StatusCode) {
+        self.0.places.responses().add(status);
+    }
+
     /// The connection speaks another protocol from now on, so it is busy to its end.
     pub(super) fn stay(&self) {
         if let Some(seat) = self.0.places.0.table.lock().seats.get_mut(&self.0.id) {

@@ -165,6 +165,11 @@ impl Doors {
             closed,
             ConnectionSlots::displaced,
         );
+        let name = "botmesh_public_http_responses_total";
+        text.family(name, "counter", "Responses of the public listener, by status");
+        for (status, count) in self.public.responses().values() {
+            text.line(name, &[("status", &status.to_string())], count as f64);
+        }
         let pages = self.pages.in_flight() as u64;
         text.gauge("botmesh_chat_pages_open", "Open chat page streams", pages);
         let max = self.budget.pages as u64;

@@ -254,6 +254,7 @@ async fn connection(
         let answer = app.clone().oneshot(request.map(Body::new));
         async move {
             let response = answer.await?;
+            busy.count_response(response.status());
             if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                 busy.stay();
             }

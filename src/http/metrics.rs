@@ -1,10 +1,12 @@
 //! Metrics in the Prometheus text format.
 //!
-//! There is no metrics registry. Each scrape reads the current values from the state machine, the
-//! node, the bot and the request counters.
+//! There is no global registry. Each scrape collects the current values of the state machine, the
+//! node, the bot and the request counters in a [`Text`], which encodes them with `prometheus-client`.
+
+mod text;
+mod work;
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -15,53 +17,12 @@ use parking_lot::Mutex;
 
 use crate::bot::{Bot, ReplyBacklog};
 
+pub use text::Text;
+
 /// The content type of the Prometheus text format.
-pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub const CONTENT_TYPE: &str = prometheus_client::encoding::prometheus_text::CONTENT_TYPE;
 
-/// A buffer for the response to one scrape.
-#[derive(Debug, Default)]
-pub struct Text(String);
-
-impl Text {
-    /// Starts a metric family. Write all of its samples before starting the next family.
-    pub fn family(&mut self, name: &str, kind: &str, help: &str) {
-        // Writing to a String cannot fail.
-        let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
-    }
-
-    /// Writes one sample with the given labels.
-    pub fn line(&mut self, name: &str, labels: &[(&str, &str)], value: f64) {
-        self.0.push_str(name);
-        for (index, (label, text)) in labels.iter().enumerate() {
-            self.0.push(if index == 0 { '{' } else { ',' });
-            let text = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            let _ = write!(self.0, "{label}=\"{text}\"");
-        }
-        if !labels.is_empty() {
-            self.0.push('}');
-        }
-        let _ = writeln!(self.0, " {value}");
-    }
-
-    /// Writes a gauge with a single unlabeled sample.
-    pub fn gauge(&mut self, name: &str, help: &str, value: u64) {
-        self.family(name, "gauge", help);
-        self.line(name, &[], value as f64);
-    }
-
-    /// Writes a counter with a single unlabeled sample.
-    pub fn counter(&mut self, name: &str, help: &str, value: u64) {
-        self.family(name, "counter", help);
-        self.line(name, &[], value as f64);
-    }
-
-    /// Returns the finished response body.
-    pub fn finish(self) -> String {
-        self.0
-    }
-}
-
-/// Writes the bot's counters, each as `botmesh_{name}_total`.
+/// Writes the bot's metrics.
 pub fn write_bot(text: &mut Text, bot: &Bot) {
     let mut family = "";
     for figure in bot.figures() {
@@ -99,6 +60,7 @@ pub fn write_bot(text: &mut Text, bot: &Bot) {
     });
     let help = "How long the oldest unsent reply has been waiting on this replica";
     gauge("botmesh_oldest_unsent_reply_seconds", help, |one| one.oldest.as_secs());
+    work::write(text, bot);
 }
 
 /// Counts requests by route, method and status. Cheap to clone.

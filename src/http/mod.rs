@@ -42,6 +42,7 @@ mod remote;
 mod response_budget;
 mod seldom;
 mod slow_bodies;
+mod status_counts;
 
 #[cfg(test)]
 mod tests;

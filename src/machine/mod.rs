@@ -28,7 +28,7 @@
 //! | `rekey` | a chat's key that changes |
 //! | `restored` | how counters continue after a restore |
 //! | `files` | the rows of stored files |
-//! | `views` | the reading side |
+//! | `views`, `backlog` | the reading side |
 //! | `table`, `shard`, `tables`, `index`, `digest_set` | how the state is kept |
 //! | `prefetch` | what a batch is going to look up, brought into the cache before |
 //! | `paged`, `facts` | tables whose bodies leave memory, and what stays of their records |
@@ -40,6 +40,7 @@
 pub(crate) mod apply;
 pub(crate) mod archive;
 pub(crate) mod arrivals;
+pub(crate) mod backlog;
 pub(crate) mod calls;
 pub(crate) mod channel_owners;
 pub(crate) mod chat_deadlines;

@@ -12,6 +12,7 @@ use super::ledger::{self, Host};
 use super::record::{Outcome, Owner, Record};
 use super::tally::{Place, Tally};
 use crate::bot::error::{BoxError, Result};
+use crate::bot::work_metrics::CallOutcome;
 use crate::coordinator::error::LostReason;
 use crate::store::{CommitError, Op, StoreError};
 
@@ -147,8 +148,10 @@ impl Attempt<'_> {
         is_stream: bool,
     ) -> Result<(String, Vec<Op>)> {
         let (calls, chat) = self.run.host.running_calls();
-        let _started = calls.start(chat, &self.place.name, is_stream);
-        perform(key).await
+        let started = calls.start(chat, &self.place.name, is_stream);
+        let result = perform(key).await;
+        started.end(result.is_ok());
+        result
     }
 
     async fn unrecorded(&mut self, request: Request<'_>) -> Result<Option<String>> {
@@ -176,6 +179,7 @@ impl Attempt<'_> {
             }
             match found.outcome {
                 Outcome::Done { result_type: recorded, result } if recorded == result_type => {
+                    host.running_calls().0.metrics.outcomes.inc(CallOutcome::Replayed);
                     return Ok(Some(result));
                 }
                 Outcome::Done { result_type: recorded, .. } => {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::bot::work_metrics::{CallMetrics, CallOutcome};
 use crate::clock::{BootInstant, Clock};
 use crate::types::ChatKey;
 
@@ -31,6 +32,7 @@ pub struct RunningCall {
 
 /// See the module.
 pub(crate) struct RunningCalls {
+    pub(crate) metrics: CallMetrics,
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
 }
@@ -44,7 +46,7 @@ struct State {
 
 impl RunningCalls {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, state: Mutex::default() }
+        Self { metrics: CallMetrics::new(), clock, state: Mutex::default() }
     }
 
     /// Lists a call until the result is dropped.
@@ -57,7 +59,7 @@ impl RunningCalls {
         if state.calls.len() < LISTED_MAX {
             state.calls.insert(key, (since, call));
         }
-        Started { calls: self, key }
+        Started { calls: self, key, since, is_stream, outcome: CallOutcome::Canceled }
     }
 
     /// Returns the running calls, oldest first.
@@ -76,10 +78,24 @@ impl RunningCalls {
 pub(super) struct Started<'a> {
     calls: &'a RunningCalls,
     key: u64,
+    since: BootInstant,
+    is_stream: bool,
+    outcome: CallOutcome,
+}
+
+impl Started<'_> {
+    /// Ends the call. Without this, the call counts as canceled.
+    pub(super) fn end(mut self, is_ok: bool) {
+        self.outcome = if is_ok { CallOutcome::Ok } else { CallOutcome::Error };
+    }
 }
 
 impl Drop for Started<'_> {
     fn drop(&mut self) {
-        self.calls.state.lock().calls.remove(&self.key);
+        let RunningCalls { metrics, clock, state } = self.calls;
+        state.lock().calls.remove(&self.key);
+        metrics.outcomes.inc(self.outcome);
+        let seconds = if self.is_stream { &metrics.stream_seconds } else { &metrics.call_seconds };
+        seconds.observe(clock.now().saturating_duration_since(self.since).as_secs_f64());
     }
 }

@@ -57,12 +57,14 @@ impl Inbox for BotInbox {
         let ignored = self.remove_unusable_stops(&mut messages);
         let admits = self.check(&messages)?;
         let lead = self.lead()?;
+        let arriving = self.services.metrics.arriving(&messages, self.services.clock.now());
         let delivered = match lead {
             _ if !self.services.durable => self.deliver_in_memory(messages).await,
             Some(lead) => self.admit_under(&lead, admits, None).await,
             None => self.admit(admits).await,
-        };
-        Ok(with_ignored(delivered?, &ignored))
+        }?;
+        arriving.admitted(&delivered);
+        Ok(with_ignored(delivered, &ignored))
     }
 
     async fn deliver_past(
@@ -76,14 +78,17 @@ impl Inbox for BotInbox {
         let admits = self.check(&messages)?;
         let lead = self.lead()?;
         let row = cursor_of(provider);
+        let arriving = self.services.metrics.arriving(&messages, self.services.clock.now());
         if let Some(lead) = lead.filter(|_| self.services.durable) {
             let delivered = self.admit_under(&lead, admits, Some((row, cursor))).await?;
+            arriving.admitted(&delivered);
             return Ok(with_ignored(delivered, &ignored));
         }
         let delivered = match self.services.durable {
             true => self.admit(admits).await?,
             false => self.deliver_in_memory(messages).await?,
         };
+        arriving.admitted(&delivered);
         // What was taken is known by its id, where this fails and it comes again.
         let put = Op::Put { row, value: cursor, expect: Expect::Any, ttl_ms: None };
         let written = self.services.store.commit(Authority::Nobody, vec![put]).await;

@@ -84,6 +84,9 @@ impl Target<'_> {
             }
         };
         let (chat, now) = (&self.message.chat, services.clock.now());
+        if let Err(error) = &sent {
+            services.metrics.send_failed(name, error, now);
+        }
         services.sender.gates.ended(name, &self.provider.pace(chat), &chat.chat, &sent, now);
         sent
     }

@@ -125,6 +125,10 @@ pub(crate) async fn hand_over(
         in_flight.accepted(id, said);
     }
     let (chat, now) = (&said.0.chat, services.clock.now());
+    match &sent {
+        Ok(_) => services.metrics.replied(chat, &said.0.in_reply_to, 1, now),
+        Err(error) => services.metrics.send_failed(provider.id(), error, now),
+    }
     let pace = provider.pace(chat);
     services.sender.gates.ended(provider.id(), &pace, &chat.chat, &sent, now);
     sent

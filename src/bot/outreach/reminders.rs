@@ -11,6 +11,7 @@ use crate::bot::handle::{BotHandle, PostError, unread};
 use crate::bot::people::reminder_rows::{
     Pending, by_key, cancellation, creation, in_all_chats, pending, scoped_slot,
 };
+use crate::bot::work_metrics::TimerKind;
 use crate::content::Content;
 use crate::provider::DeliverError;
 use crate::store::row_kinds::REMINDERS;
@@ -171,7 +172,7 @@ async fn say(
             tracing::error!(chat = %hidden(&chat), key, %error, "dropping a reminder that cannot be posted");
             store.commit(Authority::Nobody, forget).await
         }
-        done => done,
+        done => done.inspect(|_| handle.services.metrics.timers.inc(TimerKind::Reminder)),
     };
     match done {
         // Another replica was faster, or it was moved: the next look finds what is left.

@@ -81,6 +81,7 @@ async fn run_once(runtime: &Runtime, provider: &Arc<dyn Provider>, link: &Link) 
         Err(error) => (Closed::ByPeer, error.why),
     };
     if runtime.phase() == Phase::Open {
+        runtime.metrics.connection_ended(provider.id(), &closed);
         let provider = provider.id().to_owned();
         runtime.events.error(None, RuntimeError::Provider { provider, why });
     }

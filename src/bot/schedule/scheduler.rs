@@ -25,6 +25,7 @@ use crate::bot::handle::BotHandle;
 use crate::bot::services::{Phase, retry_delay};
 use crate::bot::turn::run_step::{Driven, poll};
 use crate::bot::turn::runtime::Runtime;
+use crate::bot::work_metrics::TimerKind;
 use crate::clock::{BootInstant, ended};
 use crate::coordinator::error::LostReason;
 use crate::store::{Authority, Claim, CommitError, Consistency, Task};
@@ -106,6 +107,9 @@ async fn run(
         let source = source.into();
         Outcome::Failed(RuntimeError::Job { job: job.clone(), attempt, source })
     };
+    if attempt == 1 {
+        runtime.metrics.timers.inc(TimerKind::Job);
+    }
     let limit = scheduled.job.within.unwrap_or(Duration::MAX);
     let permit = runtime.job_permit(tick.claim.map(|(claimer, _)| claimer));
     let _at_work = runtime.drain.runs_job();

@@ -43,6 +43,7 @@ use crate::bot::events::Emitter;
 use crate::bot::options::OnUnknown;
 use crate::bot::people::Switches;
 use crate::bot::people::chat_rows::ChatData;
+use crate::bot::work_metrics::WorkMetrics;
 use crate::clock::Clock;
 use crate::content::{File, Platform};
 use crate::coordinator::{CoordinationError, Coordinator, Lead, Permit, Pulse, Sticky, Ticket};
@@ -128,6 +129,7 @@ pub(crate) struct Services {
     pub(crate) events: Emitter,
     /// What it had to do within the last hour.
     pub(crate) activity: Activity,
+    pub(crate) metrics: WorkMetrics,
     pub(crate) running_calls: RunningCalls,
     /// Conversations that wait in this process's memory.
     pub(crate) chats: LiveChats,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::early_commit::Progress;
 use super::failure_notice::tell_of_failure;
+use super::measure::replies_in;
 use super::postpone::Postponing;
 use super::scope::Stored;
 use super::state::{End, TurnRun};
@@ -56,6 +57,7 @@ struct Effects {
 impl TurnRun {
     /// Ends the turn.
     pub(crate) async fn finish(&self, end: End, held: &mut Held) {
+        self.measure(&end);
         if matches!(end, End::Waits(_) | End::Over | End::Unanswered | End::Stopped(_)) {
             self.scope.finish_edits().await;
         }
@@ -361,7 +363,10 @@ impl TurnRun {
         loop {
             let error = match self.runtime.store.commit(self.scope.authority(), ops.to_vec()).await
             {
-                Ok(revisions) => return Ok(revisions),
+                Ok(revisions) => {
+                    self.scope.count_listed(replies_in(ops));
+                    return Ok(revisions);
+                }
                 Err(error) => error,
             };
             if !error.is_retryable() || self.scope.check().is_err() {

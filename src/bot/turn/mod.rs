@@ -41,6 +41,7 @@
 //! | `calls` | connects recorded calls to the turn |
 //! | `stream` | streamed answers |
 //! | `commit` | the one commit at the end |
+//! | `measure` | reports the turn to the metrics |
 //! | `failure_notice` | notifies a user whose message was abandoned |
 //! | `forward` | forwards the messages that a stopping replica will not start |
 //! | `convo_context` | gives a step the handle, history, message and attempt of its turn |
@@ -68,6 +69,7 @@ pub(crate) mod give_on;
 pub(crate) mod handoff;
 pub(crate) mod interrupted;
 mod meanwhile;
+mod measure;
 pub(crate) mod outages;
 pub(crate) mod people;
 pub(crate) mod postpone;

@@ -349,6 +349,7 @@ impl Scope {
         match &written {
             Ok(_) => {
                 self.deliver(said).await;
+                self.count_listed(if self.services.fenced_store { said.len() } else { 0 });
                 self.streams.committed(said.len());
             }
             Err(CommitError::OutcomeUnknown { .. }) => self.turn.mark_uncertain(),

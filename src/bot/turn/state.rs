@@ -12,6 +12,7 @@ use crate::bot::conversation::trail::Trail;
 use crate::bot::delivery::gathered::Gathered;
 use crate::bot::error::RuntimeError;
 use crate::bot::services::live_chats::Live;
+use crate::clock::BootInstant;
 use crate::coordinator::error::LostReason;
 
 /// How a turn's work ended.
@@ -50,6 +51,7 @@ pub(crate) struct TurnRun {
     pub(crate) scope: Arc<Scope>,
     /// Which attempt at this message, from 1.
     pub(crate) attempt: u32,
+    pub(crate) began: BootInstant,
     /// Present if the message is being retried.
     pub(crate) rerun: Option<Box<Rerun>>,
     /// Its places among the turns that run; given back where it only waits.

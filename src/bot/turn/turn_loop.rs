@@ -133,7 +133,7 @@ pub(crate) async fn work(
     let shown = attempt.saturating_add(rerun.as_ref().map_or(0, |rerun| rerun.crashes));
     let scope = Scope::new(services.clone(), turn, message, cause, shown, retried);
     let (places, gathered) = (permits.into(), gathered.into());
-    let run = TurnRun { runtime, scope, attempt, rerun, places, gathered };
+    let run = TurnRun { runtime, scope, attempt, began, rerun, places, gathered };
     tokio::select! {
         biased;
         () = run.run(&mut held) => {}

@@ -133,6 +133,11 @@ impl Node {
         self.inner.known_files(status).allows_stop(status, id)
     }
 
+    /// Returns `true` if the node rejects log entries because its disk is nearly full.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.inner.member().is_ok_and(|member| member.disk.is_short())
+    }
+
     /// Returns how many stored files this process has fetched from other nodes, and how many it found corrupt.
     pub(crate) fn file_repairs(&self) -> (u64, u64) {
         (self.inner.file_ledger.repaired.load(Ordering::Relaxed), self.inner.blobs.damaged())

@@ -244,7 +244,8 @@ impl Place {
             self.leave();
             return Err(Blocked::Closed(wait));
         }
-        if self.ticket.is_none() {
+        let is_new = self.ticket.is_none();
+        if is_new {
             let mut limits = Vec::new();
             if pace.chat.is_some() || pace.recipient.is_some() {
                 let recipient = pace.recipient.unwrap_or_else(|| chat.chat.clone());
@@ -273,6 +274,9 @@ impl Place {
                 gate.changed.notify_one();
             }
             if is_waiting {
+                if is_new {
+                    services.metrics.throttled(provider.id());
+                }
                 if !std::mem::replace(&mut state.has_timer, true) {
                     let provider = provider.id().to_owned();
                     services.tasks.spawn(keep_time(services.clone(), provider, gate.clone()));

@@ -164,7 +164,10 @@ impl Scope {
     pub(super) async fn list(&self, send: Outgoing) -> Result<(), ReplyError> {
         let op = Op::Send { chat: room(self.chat()), send: Outgoing { deliver: false, ..send } };
         match self.services.store.commit(self.authority(), vec![op]).await {
-            Ok(_) => Ok(()),
+            Ok(_) => {
+                self.count_listed(1);
+                Ok(())
+            }
             Err(error) => Err(error.into()),
         }
     }

@@ -45,6 +45,7 @@ impl Committing<'_> {
     pub(crate) fn succeeded(mut self) {
         let said = std::mem::take(&mut self.said);
         self.scope.streams.committed(said.len());
+        self.scope.count_listed(said.len());
         if said.iter().any(|send| send.deliver) {
             Sender::ready(&self.scope.services, room(self.scope.chat()));
         }
