@@ -21,6 +21,11 @@ x-settings: &settings
   BOTMESH_LEASE: ${BOTMESH_LEASE:-15s}
   # Setting the lease alone would turn takeover off.
   BOTMESH_TAKEOVER: ${BOTMESH_TAKEOVER:-on}
+  # For scheduled backups, create a directory that user 10001 owns, add "/var/backups/botmesh:/backups" to the volumes
+  # of each node, and uncomment these lines. The nodes can share the directory.
+  # BOTMESH_BACKUP_DIR: /backups
+  # BOTMESH_BACKUP_INTERVAL: 6h
+  # BOTMESH_BACKUP_KEEP: "28"
   # Nothing on the public listener is open to anyone.
   BOTMESH_WEBCHAT: ${BOTMESH_WEBCHAT:-signed}
   BOTMESH_WEBHOOK_REPLIES: ${BOTMESH_WEBHOOK_REPLIES:-signed}

@@ -80,6 +80,11 @@ spec:
               value: botmesh-0.botmesh:9101,botmesh-1.botmesh:9101,botmesh-2.botmesh:9101
             - {name: BOTMESH_SECRET_FILE, value: /run/secrets/botmesh/secret}
             - {name: BOTMESH_TAKEOVER, value: "on"}
+            # For scheduled backups, mount a second volume at /backups and uncomment these lines. The pods can share a
+            # ReadWriteMany volume.
+            # - {name: BOTMESH_BACKUP_DIR, value: /backups}
+            # - {name: BOTMESH_BACKUP_INTERVAL, value: 6h}
+            # - {name: BOTMESH_BACKUP_KEEP, value: "28"}
             # Nothing on the public listener is open to anyone.
             - {name: BOTMESH_WEBCHAT, value: signed}
             - {name: BOTMESH_WEBHOOK_REPLIES, value: signed}

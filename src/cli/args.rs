@@ -66,6 +66,9 @@ pub(crate) enum Verb {
     Top(TopArgs),
     /// Check this machine's disk, limits, ports, clock and connections to other nodes
     Doctor(CallArgs),
+    /// Check the configuration without starting a node
+    #[command(subcommand)]
+    Config(ConfigVerb),
     /// Write TLS certificates for an external client, such as curl
     Certificates(CertificatesArgs),
     /// List, retry or drop dead-lettered messages and undelivered replies
@@ -80,7 +83,7 @@ pub(crate) enum Verb {
     Upgrade(Upgrade),
     /// Take a snapshot of a node's state immediately
     Snapshot(CallArgs),
-    /// Back up a running cluster to a file
+    /// Back up a running cluster to a file, or verify a backup
     Backup(BackupArgs),
     /// Create the first node of a new cluster from a backup, in an empty data directory
     Restore(RestoreArgs),
@@ -129,6 +132,23 @@ pub(crate) struct NodeArgs {
     run: RunArgs,
     #[command(flatten)]
     handler: HandlerArgs,
+}
+
+/// The subcommands of `config`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ConfigVerb {
+    /// Validate the settings that `run` would use, and print each with its source
+    Check(CheckArgs),
+}
+
+/// `config check`.
+#[derive(Debug, Args)]
+pub(crate) struct CheckArgs {
+    /// Print the result as JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    node: NodeArgs,
 }
 
 /// What `up` and `supervise` do about deaths.
@@ -182,6 +202,7 @@ impl Cli {
             | Verb::Run(NodeArgs { handler, .. })
             | Verb::Join(JoinArgs { handler, .. })
             | Verb::Chat(ChatArgs { what: None, handler }) => Some(handler),
+            Verb::Config(ConfigVerb::Check(args)) => Some(&args.node.handler),
             _ => None,
         }
     }
@@ -200,6 +221,7 @@ impl Cli {
         match &self.verb {
             Verb::Up(args) => args.layer(&mut layers),
             Verb::Run(args) => args.run.layer(&mut layers),
+            Verb::Config(ConfigVerb::Check(args)) => args.node.run.layer(&mut layers),
             Verb::Bench { what: Measurement::Member(args) } => args.run.layer(&mut layers),
             Verb::Bench { .. }
             | Verb::Chat(ChatArgs { what: None, .. })

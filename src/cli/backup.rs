@@ -7,6 +7,7 @@ use clap::Args;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
+use super::backup_verify::{self, BackupVerb};
 use super::client::{AGAIN, Client, ELECTION, pretty};
 use super::failure::Failure;
 use super::node_args::CallArgs;
@@ -22,10 +23,15 @@ use crate::tls::Tls;
 
 /// `backup`.
 #[derive(Debug, Args)]
+// Without a `help` subcommand, `help` remains a valid name for the file.
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+#[command(disable_help_subcommand = true)]
 pub(crate) struct BackupArgs {
+    #[command(subcommand)]
+    verb: Option<BackupVerb>,
     /// Path of the backup file, which is created only after the backup is complete and verified
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
+    #[arg(value_name = "FILE", required = true)]
+    file: Option<PathBuf>,
     /// Succeed even if stored files are missing on every reachable node
     #[arg(long)]
     allow_missing: bool,
@@ -106,15 +112,26 @@ fn refused(error: NodeError) -> Failure {
 
 /// `botmesh backup`.
 pub(crate) async fn backup(settings: &Settings, args: &BackupArgs) -> Result<String, Failure> {
+    let file = match (&args.verb, &args.file) {
+        (Some(BackupVerb::Verify(args)), _) => return backup_verify::verify(args).await,
+        (None, Some(file)) => file,
+        (None, None) => unreachable!("clap requires a file or a subcommand"),
+    };
+    if file.as_os_str() == "verify" {
+        tracing::warn!(
+            "writing a backup to the file `verify`; to check a backup, run `{} backup verify FILE`",
+            program()
+        );
+    }
     let client = Client::new(settings)?;
-    let draft = draft_of(&args.file);
+    let draft = draft_of(file);
     let progress = || match draft.metadata() {
         Ok(file) => {
             format!("downloading and verifying the backup, {} MiB so far", file.len() >> 20)
         }
         Err(_) => "the node is writing the backup".to_owned(),
     };
-    let fetched = with_progress(progress, fetch(&client, &draft, args)).await;
+    let fetched = with_progress(progress, fetch(&client, &draft, file, args.allow_missing)).await;
     if fetched.is_err() {
         // There may be none yet.
         let _ = std::fs::remove_file(&draft);
@@ -162,8 +179,12 @@ fn draft_of(file: &Path) -> PathBuf {
 }
 
 /// Downloads a backup to `draft`, verifies it and gives it its name.
-async fn fetch(client: &Client, draft: &Path, args: &BackupArgs) -> Result<Written, Failure> {
-    let (file, allow_missing) = (&args.file, args.allow_missing);
+async fn fetch(
+    client: &Client,
+    draft: &Path,
+    file: &Path,
+    allow_missing: bool,
+) -> Result<Written, Failure> {
     let bytes = client.download("/cluster/backup", draft).await?;
     let fault = |error: std::io::Error| Failure::Directory(format!("{}: {error}", file.display()));
     let (draft, mut file) = (draft.to_owned(), file.to_owned());

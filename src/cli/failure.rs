@@ -10,10 +10,13 @@ pub(crate) const EXIT_CODES: &[(u8, &str)] = &[
     (1, "The command failed. The reason is on stderr."),
     (2, "Invalid command line, environment variable or configuration."),
     (3, "A port is already in use."),
-    (4, "The data directory is in use, corrupted, not writable, or a copy of one in use."),
+    (
+        4,
+        "The data directory is in use, corrupted, not writable, or a copy of one in use; or a backup is unreadable.",
+    ),
     (5, "No response: the node is unreachable, or the cluster has no quorum."),
     (6, "Rejected: wrong secret, wrong cluster, or the change is not allowed."),
-    (7, "The cluster or the data directory requires a newer version of this program."),
+    (7, "The cluster, the data directory or a backup requires a newer version of this program."),
     (8, "`bench` needs a feature that is unavailable on this machine. See stderr for details."),
     (130, "Killed immediately by a second Ctrl-C."),
 ];

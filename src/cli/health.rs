@@ -1,14 +1,16 @@
 //! What the process says of itself to `/readyz` and `/metrics` (guarantee K7).
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use super::backup_schedule;
 use super::handler::Handler;
 use super::node_metrics::NodeMetrics;
 use crate::bot::Bot;
 use crate::http::cluster::Probe;
 use crate::http::descriptors::Doors;
 use crate::http::metrics::{self, Text};
+use crate::raft::backup::schedule::Schedule;
 use crate::raft::{Node, Role};
 
 /// The node's health, and the bot's.
@@ -21,6 +23,7 @@ pub(crate) struct Health {
     bot_ready: AtomicBool,
     // Set once: the listener that measures runs before there is a bot.
     bot: OnceLock<Bot>,
+    backups: OnceLock<Arc<Schedule>>,
 }
 
 impl Health {
@@ -37,6 +40,7 @@ impl Health {
             handler,
             bot_ready: AtomicBool::new(false),
             bot: OnceLock::new(),
+            backups: OnceLock::new(),
         }
     }
 
@@ -44,6 +48,11 @@ impl Health {
     pub(crate) fn watch(&self, bot: Bot) {
         // It is set by one caller, once.
         let _ = self.bot.set(bot);
+    }
+
+    /// Publishes the metrics of scheduled backups from now on.
+    pub(crate) fn watch_backups(&self, schedule: Arc<Schedule>) {
+        self.backups.get_or_init(|| schedule);
     }
 
     /// The bot has its session.
@@ -136,6 +145,9 @@ impl Probe for Health {
         text.counter("botmesh_takeovers_total", help, self.node.takeovers());
         self.metrics.write(text, status.role);
         self.doors.measure(text);
+        if let Some(schedule) = self.backups.get() {
+            backup_schedule::measure(schedule, text);
+        }
         if let Some(bot) = self.bot.get() {
             metrics::write_bot(text, bot);
         }

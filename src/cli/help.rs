@@ -59,7 +59,7 @@ pub(crate) fn suggest_separator(mut error: clap::Error) -> clap::Error {
 }
 
 /// Returns whether a setting has any effect in this program.
-fn applies(key: &Key, program: &Program) -> bool {
+pub(crate) fn applies(key: &Key, program: &Program) -> bool {
     if key.name.starts_with("handler_") {
         return program.entry == Entry::Binary;
     }

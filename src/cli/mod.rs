@@ -19,10 +19,13 @@
 pub(crate) mod app;
 pub(crate) mod args;
 pub(crate) mod backup;
+pub(crate) mod backup_schedule;
+pub(crate) mod backup_verify;
 pub(crate) mod banner;
 pub(crate) mod bench;
 pub(crate) mod chat;
 pub(crate) mod client;
+pub(crate) mod config_check;
 pub mod demo;
 pub(crate) mod doctor;
 pub(crate) mod encryption;
@@ -62,7 +65,7 @@ use crate::bot::BotBuilder;
 use crate::config;
 use crate::config::Settings;
 pub use app::App;
-use args::{Cli, Verb};
+use args::{Cli, ConfigVerb, Verb};
 use failure::Failure;
 use frame::{Entry, Program};
 use handler::Handler;
@@ -132,6 +135,9 @@ fn dispatch(
 ) -> Result<(), Failure> {
     let matches = help::command(&program)
         .try_get_matches()
+        .or_else(|error| {
+            backup_verify::parse_as_file_name(help::command(&program), &error).ok_or(error)
+        })
         .unwrap_or_else(|error| help::suggest_separator(error).exit());
     // Only the `botmesh` binary has this subcommand, and `subcommand_matches` panics on an unknown name.
     if let Some((new::NAME, matches)) = matches.subcommand() {
@@ -141,7 +147,7 @@ fn dispatch(
     let layers = cli.layers()?;
     let mut settings = Settings::from_layers(&layers)?;
     let unset = config::find("log").is_some_and(|key| key.default == settings.log);
-    if matches!(cli.verb, Verb::Chat(ChatArgs { what: None, .. })) && unset {
+    if matches!(cli.verb, Verb::Chat(ChatArgs { what: None, .. }) | Verb::Config(_)) && unset {
         // What the bot says is not to be looked for among lines of the log.
         settings.log = "warn".to_owned();
     }
@@ -157,11 +163,14 @@ fn dispatch(
         // Not only nodes need them: `up` and `supervise` derive their shutdown grace from the timeouts.
         node_bot::apply_defaults(options, &layers, &mut settings);
     }
+    let is_check = matches!(cli.verb, Verb::Config(_));
+    let is_node = is_check || matches!(cli.verb, Verb::Run(_) | Verb::Join(_));
     if let Some(args) = cli.handler() {
         // A witness may share its configuration with the other nodes.
-        let is_witness = settings.witness && matches!(cli.verb, Verb::Run(_) | Verb::Join(_));
+        let is_witness = settings.witness && is_node;
         if !is_witness {
-            program.handler = Handler::select(program.entry, &layers, &args.handler_command)?;
+            program.handler =
+                Handler::select(program.entry, &layers, &args.handler_command, is_check)?;
         } else if !args.handler_command.is_empty() {
             let why = "a witness runs no handler; remove the command after `--`";
             return Err(Failure::Usage(why.to_owned()));
@@ -171,7 +180,7 @@ fn dispatch(
         flows = Box::new(move |bot| http.install(bot));
     }
     let has_handler = program.handler.is_some() || layers.is_set("handler_url");
-    if has_handler && matches!(cli.verb, Verb::Run(_) | Verb::Join(_) | Verb::Doctor(_)) {
+    if has_handler && (is_node || matches!(cli.verb, Verb::Doctor(_))) {
         // In production, a real bot gets no unauthenticated webhook unless the operator enables it.
         settings.demo_webhook &= layers.is_set("demo_webhook");
     }
@@ -191,6 +200,10 @@ fn dispatch(
             let flows = providers::adding(providers::of(&layers)?, flows);
             let _command = program.start_handler(Mode::Node, true)?;
             run::run(&settings, &layers, flows, program)
+        }
+        Verb::Config(ConfigVerb::Check(args)) => {
+            let flows = providers::adding(providers::of(&layers)?, flows);
+            config_check::check(&settings, &layers, flows, program, args.json)
         }
         Verb::Chat(ChatArgs { what: None, .. }) => {
             let _command = program.start_handler(Mode::Quiet, true)?;

@@ -99,6 +99,12 @@ pub(crate) struct TuningArgs {
     snapshot_every: Option<String>,
     #[arg(long, value_name = "SIZE")]
     snapshot_every_bytes: Option<String>,
+    #[arg(long, value_name = "DIR")]
+    backup_dir: Option<String>,
+    #[arg(long, value_name = "TIME")]
+    backup_interval: Option<String>,
+    #[arg(long, value_name = "N")]
+    backup_keep: Option<String>,
     /// Disable the unauthenticated webhook `/webhooks/demo`
     #[arg(long)]
     no_demo_webhook: bool,
@@ -210,6 +216,9 @@ impl TuningArgs {
         layers.flag("dedupe_ids", self.dedupe_ids.clone());
         layers.flag("snapshot_every", self.snapshot_every.clone());
         layers.flag("snapshot_every_bytes", self.snapshot_every_bytes.clone());
+        layers.flag("backup_dir", self.backup_dir.clone());
+        layers.flag("backup_interval", self.backup_interval.clone());
+        layers.flag("backup_keep", self.backup_keep.clone());
         layers.flag("demo_webhook", self.no_demo_webhook.then(|| "false".to_owned()));
         layers.flag("webchat", self.webchat.clone());
         layers.flag("webchat_title", self.webchat_title.clone());

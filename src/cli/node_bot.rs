@@ -1,6 +1,7 @@
 //! Builds the bot of a node from three sources: the node's store and coordinator, the options that the
 //! author set in code, and the operator's settings. Settings override options.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::demo;
@@ -9,10 +10,9 @@ use super::frame::{Entry, Frame, Program};
 use crate::bot::{Bot, BotBuilder, Coordination, Durability};
 use crate::config::{Layers, Settings, TakeoverSetting};
 use crate::coordinator::{CoordinatorOptions, MemoryCoordinator, Takeover};
-use crate::group::MemoryHub;
+use crate::group::{Group, MemoryHub};
 use crate::provider::webchat::{ChatPage, Webchat};
 use crate::provider::webhook::WebhookProvider;
-use crate::raft::Node;
 use crate::store::GroupStore;
 use crate::types::{Prefix, ReplicaId};
 
@@ -85,8 +85,10 @@ const DEMO_UPLOAD_BYTES: u64 = 1 << 20;
 
 /// The author's bot, checked for options that a node cannot use.
 pub(crate) struct Draft {
-    builder: BotBuilder,
-    options: Coordination,
+    pub(super) builder: BotBuilder,
+    pub(super) options: Coordination,
+    /// Whether the author's code decides about takeover, unless the setting overrides it.
+    pub(super) has_own_takeover: bool,
     frame: Frame,
     prefix: Prefix,
 }
@@ -134,6 +136,7 @@ impl Draft {
         if is_own {
             options.takeover.get_or_insert(None);
         }
+        let has_own_takeover = options.takeover.is_some();
         options.takeover = Some(takeover(&options, layers, settings)?);
         // The builder validates the token, because an error here would print it.
         if let Some(token) = layers.read("signal_token", |token| Ok(token.to_owned()))? {
@@ -145,17 +148,21 @@ impl Draft {
             builder.page_mut().upload_bytes = DEMO_UPLOAD_BYTES;
         }
         apply_page_settings(builder.page_mut(), layers)?;
-        Ok(Self { builder, options, frame, prefix: prefix(program)? })
+        Ok(Self { builder, options, has_own_takeover, frame, prefix: prefix(program)? })
     }
 
-    /// Builds the bot on this node.
-    pub(crate) async fn build(self, settings: &Settings, node: &Node) -> Result<Bot, Failure> {
-        let Self { mut builder, options, frame, prefix } = self;
-        let store = GroupStore::new(node.as_group(), prefix);
+    /// Builds the bot on `group`, which is this node.
+    pub(crate) async fn build(
+        self,
+        settings: &Settings,
+        group: Arc<dyn Group>,
+    ) -> Result<Bot, Failure> {
+        let Self { mut builder, options, frame, prefix, .. } = self;
+        let store = GroupStore::new(group, prefix);
         let session =
             CoordinatorOptions { lease: settings.lease, replica_id: Some(ReplicaId::random()) };
         let coordination = Coordination {
-            coordinator: std::sync::Arc::new(store.coordinator(session)),
+            coordinator: Arc::new(store.coordinator(session)),
             turn_wait: settings.turn_wait,
             step_timeout: settings.settle,
             stop_within: settings.stop_within,

@@ -22,9 +22,10 @@ use super::health::Health;
 use super::node_bot::{Draft, prefix};
 use super::node_metrics::NodeMetrics;
 use super::output::say;
-use super::{encryption, ports, public_routes, secret, status, upgrade};
+use super::{backup_schedule, encryption, ports, public_routes, secret, status, upgrade};
 use crate::bot::{Bot, BotBuilder, BotError};
 use crate::config::{Beginning, HostPort, Layers, Settings};
+use crate::raft::backup::schedule::Schedule;
 use crate::raft::{Node, NodeError, NodeLimits, NodeOptions, OpenError, Secret, Start, Timing};
 use crate::task;
 use crate::tls::{Mode, Tls};
@@ -90,8 +91,9 @@ async fn life(
     let name = name(settings)?;
     let ports = bind(settings)?;
     let keys = Keys::read(settings, &ports.advertise)?;
+    let options = node_options(settings, &name, &ports.advertise, &keys);
     let node = tokio::select! {
-        node = open(settings, layers, &name, &ports.advertise, &keys) => node?,
+        node = Node::open_with(options, upgrade::mode(layers)?) => node.map_err(refused)?,
         // It may be waiting for room on its disk. It serves nobody yet.
         () = signals.next() => return Ok(()),
     };
@@ -140,7 +142,7 @@ async fn life(
     ended
 }
 
-fn name(settings: &Settings) -> Result<String, Failure> {
+pub(super) fn name(settings: &Settings) -> Result<String, Failure> {
     if let Some(name) = &settings.name {
         return Ok(name.clone());
     }
@@ -157,7 +159,13 @@ fn bind(settings: &Settings) -> Result<Ports, Failure> {
     let public = if settings.witness { &nowhere } else { &settings.public };
     let public = ports::bind("public listener", public)?;
     let cluster = ports::bind("cluster listener", &settings.cluster)?;
-    let advertise = match &settings.advertise {
+    let advertise = advertised(settings, local(&cluster)?.1)?;
+    Ok(Ports { public, cluster, advertise })
+}
+
+/// Returns the address at which other nodes reach the cluster listener, which has this port.
+pub(super) fn advertised(settings: &Settings, port: u16) -> Result<HostPort, Failure> {
+    Ok(match &settings.advertise {
         Some(advertise) => advertise.clone(),
         None if settings.cluster.is_unspecified() => {
             return Err(Failure::Usage(format!(
@@ -166,9 +174,8 @@ fn bind(settings: &Settings) -> Result<Ports, Failure> {
                 settings.cluster
             )));
         }
-        None => HostPort { port: local(&cluster)?.1, ..settings.cluster.clone() },
-    };
-    Ok(Ports { public, cluster, advertise })
+        None => HostPort { port, ..settings.cluster.clone() },
+    })
 }
 
 /// The address and port a listener got.
@@ -180,9 +187,9 @@ fn local(listener: &TcpListener) -> Result<(String, u16), Failure> {
 }
 
 /// What the node shows its peers and asks of them.
-struct Keys {
-    secret: Secret,
-    tls: Tls,
+pub(super) struct Keys {
+    pub(super) secret: Secret,
+    pub(super) tls: Tls,
 }
 
 impl Keys {
@@ -200,13 +207,12 @@ impl Keys {
     }
 }
 
-async fn open(
+pub(super) fn node_options(
     settings: &Settings,
-    layers: &Layers,
     name: &str,
     advertise: &HostPort,
     keys: &Keys,
-) -> Result<Node, Failure> {
+) -> NodeOptions {
     let start = match &settings.beginning {
         Beginning::Bootstrap => Start::Bootstrap,
         Beginning::Join(member) => Start::Join(vec![member.to_string()]),
@@ -215,7 +221,7 @@ async fn open(
         }
         Beginning::Member => Start::Member,
     };
-    let options = NodeOptions {
+    NodeOptions {
         start,
         timing: Timing::from_heartbeat_interval(settings.beat),
         demote_after: settings.demote_after,
@@ -234,11 +240,10 @@ async fn open(
         },
         tls: keys.tls.clone(),
         ..NodeOptions::new(name, &settings.dir, advertise.to_string(), keys.secret.clone())
-    };
-    Node::open_with(options, upgrade::mode(layers)?).await.map_err(refused)
+    }
 }
 
-fn refused(error: NodeError) -> Failure {
+pub(super) fn refused(error: NodeError) -> Failure {
     let text = error.to_string();
     match error {
         NodeError::Options(_) | NodeError::NotAMember { .. } => Failure::Usage(text),
@@ -290,6 +295,9 @@ impl Parts {
         let metrics = NodeMetrics::new(&node, settings, &program);
         let health =
             Arc::new(Health::new(node.clone(), doors.clone(), program.handler.clone(), metrics));
+        if let Some(options) = backup_schedule::options(settings, layers)? {
+            health.watch_backups(Schedule::start(&node, options));
+        }
         let (operated, exposure) = (http::operate::Operated::default(), Exposure::default());
         let console = http::console::Console::new(
             node.clone(),
@@ -341,7 +349,7 @@ impl Parts {
                 stop_within: settings.stop_within,
             });
         };
-        let bot = draft.build(settings, &node).await?;
+        let bot = draft.build(settings, node.as_group()).await?;
         console.follow(&bot);
         operated.set(bot.clone(), node.as_group(), prefix(&program)?);
         health.watch(bot.clone());

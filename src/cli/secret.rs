@@ -43,11 +43,14 @@ pub(crate) fn make(path: &Path) -> Result<(), Failure> {
     }
 }
 
+/// Returns the failure for a secret that cannot be written.
+pub(crate) fn unwritable(path: &Path, error: &std::io::Error) -> Failure {
+    Failure::Directory(format!("cannot write the cluster secret {}: {error}", path.display()))
+}
+
 /// Writes the file, unless somebody has done so meanwhile.
 pub(crate) fn write(path: &Path, secrets: &str) -> Result<(), Failure> {
-    let fault = |error: std::io::Error| {
-        Failure::Directory(format!("cannot write the cluster secret {}: {error}", path.display()))
-    };
+    let fault = |error: std::io::Error| unwritable(path, &error);
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     permissions::create_dir_all(dir).map_err(fault)?;
     // Complete under another name first: a reader never sees half a secret.

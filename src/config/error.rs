@@ -16,7 +16,7 @@ pub enum Place {
 
 impl Place {
     /// Returns the precedence of this source. The higher one wins.
-    pub(super) fn rank(&self) -> u8 {
+    pub(crate) fn rank(&self) -> u8 {
         match self {
             Self::Line(..) => 1,
             Self::Variable(_) => 2,

@@ -264,6 +264,19 @@ pub const KEYS: &[Key] = &[
          than a quarter of the last snapshot's size. With `off`, only `snapshot_every` applies.",
     ),
     key(
+        "backup_dir",
+        "off",
+        "Directory to which this node writes scheduled backups of the cluster. It must exist, and \
+         should be on a different disk than `dir`. Several nodes may share it.",
+    ),
+    key("backup_interval", "1d", "Time between scheduled backups. Range: 1s to 30d."),
+    key(
+        "backup_keep",
+        "7",
+        "Number of scheduled backups that this node retains. An older backup is deleted only after \
+         a new one has been verified. Range: 1 to 10000.",
+    ),
+    key(
         "demo_webhook",
         "true",
         "Serve the unauthenticated webhook `/webhooks/demo`. Only the `botmesh` binary and \

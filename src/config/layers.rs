@@ -29,7 +29,10 @@ impl Layers {
     pub fn file(&mut self, path: &Path) -> Result<(), Error> {
         let text = std::fs::read_to_string(path).map_err(|error| Error::Read {
             path: path.display().to_string(),
-            why: error.to_string(),
+            why: match error.kind() {
+                std::io::ErrorKind::InvalidData => "it is not UTF-8; save it as UTF-8".to_owned(),
+                _ => error.to_string(),
+            },
         })?;
         self.text(path, &text)
     }
@@ -155,7 +158,12 @@ impl Layers {
         })
     }
 
-    pub(super) fn place(&self, key: &'static str) -> Option<Place> {
+    /// Returns the unparsed effective value of `key` and its source, or `None` if no source sets it.
+    pub(crate) fn effective(&self, key: &'static str) -> Option<(&str, Place)> {
+        self.given(key).ok()?.map(|(_, given)| (given.text.trim(), given.place.clone()))
+    }
+
+    pub(crate) fn place(&self, key: &'static str) -> Option<Place> {
         self.given(key).ok()?.map(|(_, given)| given.place.clone())
     }
 

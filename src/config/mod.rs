@@ -8,6 +8,7 @@
 //! always an error.
 
 mod address;
+mod backup;
 mod encryption;
 mod error;
 mod finalize;
@@ -23,6 +24,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use address::HostPort;
+pub(crate) use backup::BackupSettings;
 pub use error::{Error, Place};
 pub(crate) use finalize::is_finalization_manual;
 pub(crate) use handler::{HandlerSettings, is_loopback, is_loopback_url};
@@ -132,6 +134,7 @@ impl Settings {
         let lease = duration(layers, "lease", "15s", LEASE)?;
         TakeoverSetting::read(layers, lease)?;
         is_finalization_manual(layers)?;
+        BackupSettings::read(layers)?;
         Ok(Self {
             name: layers.read("name", name)?,
             dir: layers.read("dir", path)?.unwrap_or_else(|| PathBuf::from(".botmesh")),

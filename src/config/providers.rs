@@ -55,6 +55,11 @@ impl ProviderTable {
         Ok(all)
     }
 
+    /// Returns the name, unparsed value and source of each setting that has not been read.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (&str, &str, &Place)> {
+        self.values.iter().map(|(name, given)| (name.as_str(), given.text.as_str(), &given.place))
+    }
+
     /// Creates an error that points to this table.
     pub fn fault(&self, why: impl Into<String>) -> Error {
         self.fault_at(&self.place, why.into())

@@ -17,6 +17,10 @@ impl BotBuilder {
         self
     }
 
+    pub(crate) fn has_signal_token(&self) -> bool {
+        self.signal_token.is_some()
+    }
+
     pub(super) fn check_signals(&self, faults: &mut Vec<Fault>) -> SignalOptions {
         let token = self.signal_token.as_deref().map(str::trim);
         if token

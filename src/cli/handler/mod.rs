@@ -49,10 +49,13 @@ pub(crate) struct Handler {
 
 impl Handler {
     /// Returns the handler that the settings or `command` select, or `None` if they select none.
+    ///
+    /// With `is_check`, the handler will not run, so no socket is opened to find a free port.
     pub(crate) fn select(
         entry: Entry,
         layers: &Layers,
         command: &[String],
+        is_check: bool,
     ) -> Result<Option<Self>, Failure> {
         if command.is_empty() && !layers.is_set("handler_url") {
             let keys = ["handler_secret", "handler_secret_file", "handler_turn_url"];
@@ -73,7 +76,16 @@ impl Handler {
                     .to_owned(),
             ));
         }
-        Self::new(HandlerSettings::read(layers)?, command).map(Some)
+        let mut settings = HandlerSettings::read(layers)?;
+        if is_check && settings.url.is_none() {
+            settings.url = "http://127.0.0.1".parse().ok();
+        }
+        Self::new(settings, command).map(Some)
+    }
+
+    /// Fails if the handler has a command whose program cannot be started.
+    pub(crate) fn check_command(&self) -> Result<(), Failure> {
+        self.command.first().map_or(Ok(()), |program| process::check_executable(program))
     }
 
     /// Creates a handler. A command gets a free port and a random secret, unless the settings specify them.

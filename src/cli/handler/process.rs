@@ -8,11 +8,14 @@
 
 use std::convert::Infallible;
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
 use futures_util::future::{join, maybe_done};
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
 use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::net::TcpStream;
@@ -117,6 +120,35 @@ impl Drop for HandlerProcess {
     }
 }
 
+/// Fails unless `program` names an executable file, directly or through the `PATH` variable.
+pub(super) fn check_executable(program: &str) -> Result<(), Failure> {
+    let path = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+    let candidates: Vec<PathBuf> = if program.contains('/') {
+        vec![program.into()]
+    } else {
+        std::env::split_paths(&path).map(|dir| dir.join(program)).collect()
+    };
+    if candidates.iter().any(|file| file.is_file() && access(file, Access::EXEC_OK).is_ok()) {
+        return Ok(());
+    }
+    let error =
+        if candidates.iter().any(|file| file.exists()) { Errno::ACCESS } else { Errno::NOENT };
+    Err(cannot_start(program, &error.into()))
+}
+
+fn cannot_start(program: &str, error: &io::Error) -> Failure {
+    let fix = match error.kind() {
+        io::ErrorKind::NotFound if program == "python" => {
+            "use `python3`, or activate your virtual environment"
+        }
+        io::ErrorKind::NotFound if program.contains(' ') => {
+            "pass the program and its arguments as separate words, without quotes"
+        }
+        _ => "pass an executable that is on the PATH, as in `-- python3 bot.py`",
+    };
+    Failure::Usage(format!("cannot start the handler `{program}`: {error}; {fix}"))
+}
+
 struct Runner {
     options: Options,
     stop: CancellationToken,
@@ -213,18 +245,7 @@ impl Runner {
             command.env("PYTHONUNBUFFERED", "1");
         }
         group.add(command.as_std_mut());
-        let child = command.spawn().map_err(|error| {
-            let fix = match error.kind() {
-                io::ErrorKind::NotFound if program == "python" => {
-                    "use `python3`, or activate your virtual environment"
-                }
-                io::ErrorKind::NotFound if program.contains(' ') => {
-                    "pass the program and its arguments as separate words, without quotes"
-                }
-                _ => "pass an executable that is on the PATH, as in `-- python3 bot.py`",
-            };
-            Failure::Usage(format!("cannot start the handler `{program}`: {error}; {fix}"))
-        })?;
+        let child = command.spawn().map_err(|error| cannot_start(program, &error))?;
         Ok((group, child))
     }
 

@@ -24,17 +24,16 @@ use super::messages::{
 use super::report::StatusReport;
 use super::status::{ASK, NodeStatus};
 use super::upgrade::{self, FINALIZE_PATH, FinalizeAnswer, FinalizeRequest};
-use crate::group::file_records::{self, FileKey};
+use crate::group::file_records;
 use crate::machine::Machine;
-use crate::raft::backup::{MISSING_HEADER, write as write_backup};
-use crate::raft::blobs::fetch::Fetcher;
+use crate::raft::backup::MISSING_HEADER;
+use crate::raft::backup::capture::{Capture, CaptureError};
 use crate::raft::blobs::report::FileReport;
 use crate::raft::member::{Leader, Member};
 use crate::raft::membership::change::{Applicant, MembershipError};
 use crate::raft::membership::{change, claim, levels, replace};
 use crate::raft::node::Node;
 use crate::raft::node::shared::{NodeState, Phase};
-use crate::raft::storage::disk_space::bytes_below;
 use crate::raft::transport::peers::TrafficClass;
 use crate::raft::transport::raft_network::chunks;
 use crate::raft::transport::request_error::RequestError;
@@ -49,8 +48,6 @@ const PASS_WITHIN: Duration = Duration::from_secs(20);
 /// How long a report of a death waits to be committed: an election, and a little more. Whoever
 /// reports tells all nodes, and again.
 const DECLARE_WITHIN: Duration = Duration::from_secs(2);
-/// How long a backup waits until the node has all that the group has acknowledged.
-const CATCH_UP_WITHIN: Duration = Duration::from_secs(60);
 /// How long a leave waits until the other members hold the stored files.
 const FILES_WITHIN: Duration = Duration::from_secs(8);
 /// The longest a join is waited for.
@@ -119,46 +116,30 @@ async fn backup(State(inner): State<Arc<NodeState>>) -> Result<impl IntoResponse
         let why = format!("failed to write the backup: {error}");
         Problem::new(StatusCode::INSUFFICIENT_STORAGE, "no_copy", why)
     };
-    let member = inner.member()?;
-    // All that was acknowledged before this is in it, also where this node is behind.
-    let caught_up = async {
-        let index = member.read_index().await?;
-        member.applied(index).await
-    };
-    tokio::time::timeout(CATCH_UP_WITHIN, caught_up).await.map_err(|_| {
-        let why = "this node is behind the others and did not catch up in time; use another node";
-        Problem::new(StatusCode::GATEWAY_TIMEOUT, "not_caught_up", why).later(1000)
-    })??;
+    let capture = Capture::take(&inner).await.map_err(|error| match error {
+        CaptureError::Unavailable(why) => why.into(),
+        CaptureError::Behind => {
+            let why = format!("{error}; use another node");
+            Problem::new(StatusCode::GATEWAY_TIMEOUT, "not_caught_up", why).later(1000)
+        }
+    })?;
+    let member = capture.member.clone();
     if member.disk.is_short() {
         return Err(failed(std::io::Error::other(
             "this node is low on disk space; use another node",
         )));
     }
-    let (path, root) = (member.incoming_snapshot().map_err(failed)?, inner.options.dir.clone());
-    let (disk, last) = (member.disk.clone(), member.state.snapshot());
-    let (meta, state) = member.state.snapshot_meta();
-    let rows = member.state.read(Machine::file_rows).with_rows_of(&state);
-    let runtime = tokio::runtime::Handle::current();
+    let path = member.incoming_snapshot().map_err(failed)?;
     let written = crate::env::off_thread(move || {
-        let records = file_records::list(&rows);
-        let files = records.iter().map(|record| record.bytes).sum::<u64>();
-        let bytes =
-            last.map_or(0, |(_, bytes)| bytes) + files.max(bytes_below(&root.join("blobs")));
-        if !disk.bears("a backup", bytes) {
+        let bytes = capture.estimate_bytes();
+        if !member.disk.bears("a backup", bytes) {
             return Err(std::io::Error::other(format!(
                 "the backup needs about {} MiB, more than this node has free; free some disk \
                  space or use another node",
                 bytes.div_ceil(1 << 20)
             )));
         }
-        let fetcher = Fetcher::new(&inner, &member);
-        let load = |key: &FileKey| {
-            let loaded = runtime.block_on(inner.stop.run_until_cancelled(fetcher.load(key)))?;
-            loaded
-                .inspect_err(|error| tracing::debug!(%key, %error, "failed to back up a file"))
-                .ok()?
-        };
-        let written = write_backup(&path, (&meta, &state), records, load);
+        let written = capture.write(&path, &|| Ok(()));
         let file = written.and_then(|missing| Ok((std::fs::File::open(&path)?, missing)));
         // What has it open reads it to its end.
         let _ = std::fs::remove_file(&path);

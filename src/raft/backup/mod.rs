@@ -10,8 +10,13 @@
 //! A member that is set back to a backup has forgotten its later promises, so data never goes back into a cluster.
 //! It becomes the only member of a new cluster, which other nodes then join.
 
+pub(crate) mod capture;
 pub(crate) mod restore;
+pub(crate) mod schedule;
 mod seed;
+mod series;
+mod store;
+pub(crate) mod verification;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -32,6 +37,10 @@ use crate::raft::types::SnapshotMeta;
 use crate::types::Prefix;
 
 const MAGIC: &[u8; 16] = b"botmesh backup 1";
+/// The part of the magic that all formats share.
+const MAGIC_STEM: &[u8] = b"botmesh backup ";
+/// The number of bytes that [`write`] writes between two checks.
+const CHECK_BYTES: usize = 1 << 20;
 /// The header of `GET /cluster/backup` that counts the files which the backup lacks.
 pub(crate) const MISSING_HEADER: &str = "botmesh-missing-files";
 
@@ -44,14 +53,18 @@ fn name_of(key: &FileKey) -> String {
 }
 
 /// Writes and syncs a backup of a state and the files of its `records`. Returns the files that `load` did not find.
-pub(crate) fn write(
+///
+/// Calls `check` after each mebibyte, and stops if it fails.
+fn write(
     to: &Path,
     (meta, state): (&SnapshotMeta, &Frozen),
     records: Vec<FileRecord>,
     mut load: impl FnMut(&FileKey) -> Option<Bytes>,
+    check: &dyn Fn() -> io::Result<()>,
 ) -> io::Result<Vec<FileKey>> {
     let mut missing = Vec::new();
     large_file::write(to, |out| {
+        let out = &mut Checked { inner: out, check, unchecked: 0 };
         out.write_all(MAGIC)?;
         for FileRecord { key, .. } in records {
             let Some(content) = load(&key) else {
@@ -68,6 +81,29 @@ pub(crate) fn write(
         snapshot::stream(out, meta, state)
     })?;
     Ok(missing)
+}
+
+/// A writer that calls `check` after every [`CHECK_BYTES`].
+struct Checked<'a, W> {
+    inner: W,
+    check: &'a dyn Fn() -> io::Result<()>,
+    unchecked: usize,
+}
+
+impl<W: Write> Write for Checked<'_, W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unchecked >= CHECK_BYTES {
+            (self.check)()?;
+            self.unchecked = 0;
+        }
+        let written = self.inner.write(&bytes[..bytes.len().min(CHECK_BYTES)])?;
+        self.unchecked += written;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush()
+    }
 }
 
 /// A backup that has passed verification.
@@ -88,15 +124,33 @@ impl Contents {
 /// Reads and verifies a whole backup. If `root` is given, the files are written to that data directory.
 pub(crate) fn read(from: &Path, root: Option<&Path>) -> io::Result<Contents> {
     let spill = Spill::new(root.or(from.parent()).unwrap_or(Path::new("")), &Waits::default());
-    let mut from = BufReader::with_capacity(1 << 18, File::open(from)?);
-    let mut magic = [0; MAGIC.len()];
-    from.read_exact(&mut magic).map_err(damaged)?;
-    if magic != *MAGIC {
-        return Err(invalid(
-            "the file is not a backup, or was written by a newer version; use the version that \
-             wrote it",
-        ));
+    decode(open(from)?, root, spill)
+}
+
+/// Opens a backup and reads past its magic.
+fn open(path: &Path) -> io::Result<BufReader<File>> {
+    let mut from = BufReader::with_capacity(1 << 18, File::open(path)?);
+    let mut magic = Vec::new();
+    from.by_ref().take(MAGIC.len() as u64).read_to_end(&mut magic)?;
+    match magic.strip_prefix(MAGIC_STEM) {
+        _ if magic == MAGIC => Ok(from),
+        _ if magic.is_empty() => {
+            Err(invalid("the file is empty; copy it again or take a new backup"))
+        }
+        _ if MAGIC.starts_with(&magic) => Err(damaged(io::ErrorKind::UnexpectedEof.into())),
+        Some([b'2'..=b'9']) => Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "the backup has the format of a newer version; use the version that wrote it",
+        )),
+        _ => Err(invalid(
+            "the file is not a backup, or its header is corrupt; if it is compressed or encrypted, \
+             unpack it first",
+        )),
     }
+}
+
+/// Reads and verifies everything after the magic.
+fn decode(mut from: BufReader<File>, root: Option<&Path>, spill: Spill) -> io::Result<Contents> {
     let store = root.map(BlobFiles::new);
     let included = read_files(&mut from, store.as_ref()).map_err(damaged)?;
     let (meta, machine) = snapshot::read(from, spill).map_err(damaged)?;
@@ -193,5 +247,5 @@ fn find_missing(
 ///
 /// Fails if the file cannot be read, is corrupt or was written by a newer version.
 pub fn verify(path: &Path) -> io::Result<u64> {
-    Ok(read(path, None)?.last())
+    Ok(verification::verify_all(path)?.last())
 }

@@ -16,6 +16,7 @@ pub(crate) mod dedupe_window;
 pub(crate) mod low_disk;
 pub(crate) mod options;
 mod outage;
+pub(crate) mod preflight;
 pub(crate) mod raft_settings;
 pub(crate) mod shared;
 pub(crate) mod start;
@@ -54,7 +55,7 @@ use crate::group::{Blobs, Group, PermitAnswer, Unavailable, Wakeups};
 use crate::machine::{Command, LEVEL_LOWEST, Machine};
 use crate::raft::transport::revocation::serve_until_revoked;
 use crate::task::Tasks;
-use crate::types::{Incarnation, NodeId, ProcessToken, check_name};
+use crate::types::{Incarnation, NodeId, ProcessToken};
 use crate::{supervise, watch};
 use options::FinalizeUpgrade;
 use options::NodeOptions;
@@ -89,9 +90,7 @@ impl Node {
         options: NodeOptions,
         finalize: FinalizeUpgrade,
     ) -> Result<Self, NodeError> {
-        check_name("node name", &options.name)
-            .map_err(|error| NodeError::Options(error.to_string()))?;
-        options.machine.check().map_err(NodeError::Options)?;
+        preflight::check_options(&options)?;
         let link = supervise::attach()?;
         let process = link.as_ref().map_or_else(ProcessToken::random, |link| link.token());
         let clients = Clients::new(&options);

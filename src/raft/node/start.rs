@@ -9,7 +9,7 @@ use super::options::{FinalizeUpgrade, NodeOptions, Start};
 use super::raft_settings::settings;
 use super::shared::{NodeState, Phase, blocking};
 use super::stores::Stores;
-use super::{bootstrap, stores, tasks};
+use super::{bootstrap, preflight, stores, tasks};
 use crate::env;
 use crate::raft::admin::death_report;
 use crate::raft::error::NodeError;
@@ -63,19 +63,16 @@ impl NodeState {
         if let Some(lost) = lost {
             return self.rejoin(dir, lost, doubt).await;
         }
+        preflight::check_first_start(&self.options)?;
         match self.options.start.clone() {
-            Start::Member => {
-                Err(NodeError::NotAMember { dir: self.options.dir.display().to_string() })
-            }
+            Start::Member => unreachable!("a new directory was rejected above"),
             Start::Bootstrap => self.found().await,
             Start::Join(addresses) => {
                 self.seek(bootstrap::join(self.clone(), addresses, None));
                 Ok(())
             }
             // A member needs none of them, and may have moved since they were written down.
-            Start::Expect { count, peers } => {
-                bootstrap::check_expected(count, &peers, &self.options.advertise)
-                    .map_err(NodeError::Options)?;
+            Start::Expect { peers, .. } => {
                 self.seek(bootstrap::expect(self.clone(), peers));
                 Ok(())
             }

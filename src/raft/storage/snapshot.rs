@@ -375,7 +375,8 @@ fn not_whole() -> io::Error {
 fn check_end(mut from: Summed<impl Read>) -> io::Result<()> {
     let expected = from.crc;
     let mut end = Vec::new();
-    from.inner.read_to_end(&mut end)?;
+    // One byte more than the checksum reveals trailing data of any size.
+    from.inner.by_ref().take(5).read_to_end(&mut end)?;
     if end != expected.to_le_bytes() {
         return Err(not_whole());
     }

@@ -37,6 +37,11 @@ impl Spill {
         }
     }
 
+    /// Creates a spill that writes nothing, for a state that is known to be small.
+    pub(crate) fn disabled() -> Self {
+        Self { has_failed: true, ..Self::new(Path::new(""), &Waits::default()) }
+    }
+
     /// Counts a value that was read, and spills once there is enough.
     pub(crate) fn took(&mut self, loading: &mut Loading, bytes: usize) {
         self.gathered += bytes;
