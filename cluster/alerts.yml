@@ -383,9 +383,10 @@ groups:
   - name: botmesh-maintenance
     interval: 10s
     rules:
+      # A node that has not read its backup directory reports no timestamp, which counts as no backup.
       - alert: BotmeshBackupOverdue
         expr: |
-          time() - max by (job) (botmesh_backup_last_success_timestamp_seconds)
+          time() - max by (job) (botmesh_backup_last_success_timestamp_seconds or 0 * botmesh_backup_interval_seconds)
             > 2 * min by (job) (botmesh_backup_interval_seconds)
         for: 10m
         labels:

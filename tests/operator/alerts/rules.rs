@@ -94,6 +94,7 @@ const CASES: &[(u64, &str, &[Change])] = &[
     (75, "FilesLost", &[("files_lost", 3, "1")]),
     (315, "FilesMissing", &[("files_missing", 1, "1")]),
     (615, "BackupOverdue", &[(BACKUP, 3, "0")]),
+    (615, "BackupOverdue", &[(BACKUP, 3, "stale _")]),
     (15, "BackupFailing", &[("backup_failures_total", 1, "1")]),
     (86_640, "UpgradePending", &[("upgrade_pending", 3, "1")]),
     // The remaining cases are harmless, and no alert may fire at any time.
