@@ -23,6 +23,9 @@ use crate::raft::Secret;
 use crate::raft::node::preflight;
 use report::Report;
 
+/// Takes the place of the address that the public listener would get. The setting may have a host name or port 0.
+const BOUND_ADDRESS: &str = "127.0.0.1:8101";
+
 pub(crate) fn check(
     settings: &Settings,
     layers: &Layers,
@@ -78,7 +81,7 @@ async fn validate(
             &settings,
             &bot,
             program.frame(settings.demo_webhook),
-            public_routes::origins(layers, &settings.public.to_string())?,
+            public_routes::origins(layers, BOUND_ADDRESS)?,
             Doors::new().pages,
             CancellationToken::new(),
             &Exposure::default(),
