@@ -1,6 +1,6 @@
 # Runs one node as an unprivileged user, with its data in the volume /data.
 #
-#   cargo build --profile dist
+#   cargo build --profile dist --features otlp
 #   docker build --file cluster/Dockerfile --tag botmesh .
 #
 # To package your own bot, pass its binary: --build-arg BOT=target/dist/my-bot

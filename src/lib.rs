@@ -144,6 +144,7 @@
 //! | `email` | The email provider (IMAP and SMTP) | no |
 //! | `meta` | Providers for the WhatsApp Cloud API, Messenger and Instagram | no |
 //! | `whatsapp-web` | The WhatsApp Web provider; requires Rust 1.94 | no |
+//! | `otlp` | Export of traces to an OpenTelemetry collector | no |
 //! | `tls` | Outgoing HTTPS, for example to a webhook's reply URL; enabled by each feature above | no |
 //! | `test-util` | The `testing` module: scripted users, a manual clock and a simulated cluster | no |
 //! | `mimalloc` | The allocator of the `botmesh` binary; your program chooses its own | yes |
@@ -191,6 +192,7 @@ mod env;
 pub mod group;
 pub mod handler;
 pub mod http;
+mod json_log;
 #[doc(hidden)]
 pub mod machine;
 mod memory;
@@ -206,6 +208,7 @@ mod task;
 #[cfg(feature = "test-util")]
 pub mod testing;
 pub mod tls;
+mod trace;
 pub mod types;
 mod watch;
 

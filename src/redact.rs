@@ -1,4 +1,4 @@
-//! Removes credentials from text that appears in errors.
+//! Removes credentials from text that appears in errors, and finds the characters that output has to escape.
 
 /// Hides the user name, password and query of a URL, so that an error can quote it.
 ///
@@ -16,4 +16,14 @@ pub(crate) fn redact(url: &str) -> String {
         Some((address, _)) => format!("{scheme}{credentials}{address}?***"),
         None => format!("{scheme}{credentials}{rest}"),
     }
+}
+
+/// Returns whether a character can control or reorder the text on a terminal.
+pub(crate) fn controls_terminal(c: char) -> bool {
+    // Bidirectional marks, overrides and isolates, and the line and paragraph separators.
+    let is_layout = matches!(
+        c,
+        '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+    );
+    is_layout || c.is_control()
 }

@@ -30,6 +30,8 @@ pub(crate) struct Cli {
     pub(crate) config: Option<PathBuf>,
     #[arg(long, global = true, value_name = "LEVEL")]
     log: Option<String>,
+    #[arg(long, global = true, value_name = "FORMAT")]
+    pub(crate) log_format: Option<String>,
     #[command(subcommand)]
     pub(crate) verb: Verb,
 }
@@ -215,6 +217,7 @@ impl Cli {
         }
         layers.environment(variables()?.into_iter())?;
         layers.flag("log", self.log.clone());
+        layers.flag("log_format", self.log_format.clone());
         if let Some(handler) = self.handler() {
             handler.layer(&mut layers);
         }

@@ -35,7 +35,7 @@ pub(crate) mod frame;
 pub(crate) mod handler;
 pub(crate) mod health;
 pub(crate) mod help;
-pub(crate) mod log_limit;
+pub(crate) mod log;
 pub(crate) mod new;
 pub(crate) mod node_args;
 pub(crate) mod node_bot;
@@ -54,16 +54,14 @@ pub(crate) mod supervise;
 pub(crate) mod up;
 pub(crate) mod upgrade;
 
-use std::io::Write;
 use std::process::ExitCode;
 
 use clap::FromArgMatches;
-use tracing_subscriber::layer::SubscriberExt;
-use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::bot::BotBuilder;
 use crate::config;
 use crate::config::Settings;
+use crate::json_log;
 pub use app::App;
 use args::{Cli, ConfigVerb, Verb};
 use failure::Failure;
@@ -120,8 +118,8 @@ fn start(program: Program, flows: Box<dyn FnOnce(BotBuilder) -> BotBuilder + '_>
     match dispatch(program, flows) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            // Stderr may be closed; the exit code still reports the failure.
-            let _ = writeln!(std::io::stderr(), "error: {}", escape(&failure.to_string()));
+            let text = format!("error: {}", escape(&failure.to_string()));
+            json_log::print(tracing::Level::ERROR, &text);
             failure.code()
         }
     }
@@ -144,7 +142,11 @@ fn dispatch(
         return new::new(matches);
     }
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    log::guess_format(cli.log_format.as_deref());
     let layers = cli.layers()?;
+    let is_inherited =
+        matches!(&cli.verb, Verb::Supervise(args) if log::has_json_flag(&args.command));
+    json_log::set_on(config::logs_json(&layers)? || is_inherited);
     let mut settings = Settings::from_layers(&layers)?;
     let unset = config::find("log").is_some_and(|key| key.default == settings.log);
     if matches!(cli.verb, Verb::Chat(ChatArgs { what: None, .. }) | Verb::Config(_)) && unset {
@@ -155,7 +157,8 @@ fn dispatch(
         // It kills and overloads nodes on purpose.
         settings.log = "error,openraft=off".to_owned();
     }
-    start_log(&settings);
+    let is_node = matches!(cli.verb, Verb::Run(_) | Verb::Join(_));
+    let _traces = log::start(&settings, &layers, is_node.then_some(&program))?;
     for warning in layers.warnings() {
         tracing::warn!("{warning}");
     }
@@ -258,23 +261,4 @@ fn dispatch(
 #[doc(hidden)]
 pub fn command() -> clap::Command {
     help::command(&Program::new(Entry::Binary))
-}
-
-/// Logs go to stderr; under `up` that is the node's log file.
-fn start_log(settings: &Settings) {
-    // A custom filter gets every line that it selects.
-    let is_default = config::find("log").is_some_and(|key| key.default == settings.log);
-    let mut filter = tracing_subscriber::EnvFilter::try_new(&settings.log).unwrap_or_default();
-    // At trace they log whole frames, and a bot's token is in one of those.
-    for capped in ["tungstenite=info", "tokio_tungstenite=info"] {
-        filter = filter.add_directive(capped.parse().expect("a target and a level"));
-    }
-    // Only a second call in one process fails, and then the first one's stays.
-    let _ = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(|| log_limit::Truncating(std::io::stderr()))
-        .with_ansi(false)
-        .finish()
-        .with(is_default.then(crate::raft::log_filter::LastingFailures::default))
-        .try_init();
 }

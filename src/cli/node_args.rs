@@ -118,6 +118,8 @@ pub(crate) struct TuningArgs {
     webchat_embed: Option<String>,
     #[arg(long, value_name = "MODE")]
     webhook_replies: Option<String>,
+    #[arg(long, value_name = "URL")]
+    otlp_endpoint: Option<String>,
     #[arg(long, value_name = "TOKEN")]
     signal_token: Option<String>,
     #[arg(long, value_name = "TIME")]
@@ -225,6 +227,7 @@ impl TuningArgs {
         layers.flag("webchat_uploads", self.webchat_uploads.clone());
         layers.flag("webchat_embed", self.webchat_embed.clone());
         layers.flag("webhook_replies", self.webhook_replies.clone());
+        layers.flag("otlp_endpoint", self.otlp_endpoint.clone());
         layers.flag("signal_token", self.signal_token.clone());
         layers.flag("shutdown_timeout", self.shutdown_timeout.clone());
         layers.flag("stop_within", self.stop_within.clone());

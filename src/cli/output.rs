@@ -41,6 +41,15 @@ pub(crate) fn say(line: &str) {
     let _ = writeln!(out, "{}", escape(line)).and_then(|()| out.flush());
 }
 
+/// Prints a node's line to stdout, or to its log if that is in JSON.
+pub(crate) fn announce(line: &str) {
+    if crate::json_log::is_on() {
+        crate::json_log::print(tracing::Level::INFO, line);
+    } else {
+        say(line);
+    }
+}
+
 /// Clears the terminal and moves the cursor to the top left.
 pub(crate) fn clear_screen() {
     let _ = write!(std::io::stdout(), "\x1b[H\x1b[2J");
@@ -56,12 +65,7 @@ pub(crate) fn escape(text: &str) -> String {
 pub(crate) fn escape_line(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
-        // Bidirectional marks, overrides and isolates, and the line and paragraph separators.
-        let layout = matches!(
-            c,
-            '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
-        );
-        if layout || c.is_control() {
+        if crate::redact::controls_terminal(c) {
             escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
         } else {
             escaped.push(c);

@@ -21,7 +21,7 @@ use super::frame::Program;
 use super::health::Health;
 use super::node_bot::{Draft, prefix};
 use super::node_metrics::NodeMetrics;
-use super::output::say;
+use super::output::announce;
 use super::{backup_schedule, encryption, ports, public_routes, secret, status, upgrade};
 use crate::bot::{Bot, BotBuilder, BotError};
 use crate::config::{Beginning, HostPort, Layers, Settings};
@@ -97,6 +97,8 @@ async fn life(
         // It may be waiting for room on its disk. It serves nobody yet.
         () = signals.next() => return Ok(()),
     };
+    let member = node.clone();
+    crate::trace::set_cluster(move || member.status().cluster_id);
     // The directory is ours now, and with it the file that says so.
     let pid_file = PidFile::write(&settings.dir)?;
     let mut settings = settings.clone();
@@ -108,9 +110,9 @@ async fn life(
     let settings = &settings;
     let mut parts = Parts::start(settings, layers, node, ports, keys, draft, program).await?;
     match settings.witness {
-        true => say(&format!("{name} runs as a witness: cluster {}", parts.cluster)),
+        true => announce(&format!("{name} runs as a witness: cluster {}", parts.cluster)),
         false => {
-            say(&format!(
+            announce(&format!(
                 "{name} serves: public http://{}, cluster {}",
                 parts.public, parts.cluster
             ));

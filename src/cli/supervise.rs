@@ -4,7 +4,6 @@
 //! code pass through; SIGINT and SIGTERM are passed on, the second one kills. As the first process
 //! of a container it buries the orphans there (see [`crate::supervise`]).
 
-use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::ExitStatus;
@@ -13,9 +12,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 
 use crate::config::Settings;
+use crate::json_log;
 use crate::supervise::{self, Event, Options, Order, Output, Spec};
 
 use super::failure::Failure;
+use super::log::FORMAT_VARIABLE;
 use super::up::{describe, grace};
 
 /// Runs the verb on the calling thread, which has to be the main one (see [`crate::supervise`]).
@@ -57,7 +58,8 @@ async fn watch_over(options: Options, own_name: &str) -> Result<(), Failure> {
     let mut terminate = signal(SignalKind::terminate()).map_err(fault)?;
     let (orders, receiver) = watch::channel(Order::Run);
     let (sender, mut events) = mpsc::channel(1024);
-    let child = supervise::run(options, receiver, sender);
+    let format = json_log::is_on().then(|| (FORMAT_VARIABLE, Some("json".to_owned())));
+    let child = supervise::run_with(options, format.as_slice(), receiver, sender);
     tokio::pin!(child);
     let mut last = None;
     loop {
@@ -92,8 +94,8 @@ fn take(
         _ => {}
     }
     if let Some(line) = describe(event, order) {
-        // Standard output is the command's own. Nobody may read this one any more.
-        let _ = writeln!(std::io::stderr(), "{own_name}: {line}");
+        // Standard output is the command's own.
+        json_log::print(tracing::Level::WARN, &format!("{own_name}: {line}"));
     }
 }
 

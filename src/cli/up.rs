@@ -404,7 +404,7 @@ fn voters_of(nodes: usize) -> usize {
 
 /// Not an error, not a panic, not an end.
 fn is_mere_warning(event: &Event) -> bool {
-    matches!(event, Event::Warned { line, .. } if line.contains(" WARN "))
+    matches!(event, Event::Warned { line, .. } if line.contains(" WARN ") || line.contains(r#""level":"WARN""#))
 }
 
 fn tell(event: &Event, order: Order) {

@@ -328,6 +328,18 @@ pub const KEYS: &[Key] = &[
          canceled, and another replica runs them again. Range: 100ms to 1d.",
     ),
     key(
+        "otlp_endpoint",
+        "none",
+        "URL of an OpenTelemetry collector that receives traces over OTLP/HTTP. An example is \
+         `http://127.0.0.1:4318`. It overrides `OTEL_EXPORTER_OTLP_ENDPOINT`, and requires the \
+         `otlp` feature.",
+    ),
+    key(
+        "log_format",
+        "text",
+        "Format of the log: `text` or `json`. With `json`, each line is one JSON object.",
+    ),
+    key(
         "log",
         "info,openraft=warn",
         "Log level (`error`, `warn`, `info`, `debug` or `trace`) or filter. A filter sets \

@@ -17,6 +17,7 @@ mod keys;
 mod layers;
 mod providers;
 mod takeover;
+mod telemetry;
 mod values;
 
 use std::ops::RangeInclusive;
@@ -32,6 +33,7 @@ pub use keys::{KEYS, Key, find};
 pub use layers::Layers;
 pub use providers::ProviderTable;
 pub(crate) use takeover::TakeoverSetting;
+pub(crate) use telemetry::{collector_url, logs_json, otlp_endpoint};
 use values::{advertised, boolean, filter, name, number, path, peers, url};
 pub(crate) use values::{bytes, origins};
 
@@ -132,6 +134,8 @@ impl Settings {
         };
         let public_peers = layers.read("public_peers", origins)?.unwrap_or_default();
         let lease = duration(layers, "lease", "15s", LEASE)?;
+        logs_json(layers)?;
+        otlp_endpoint(layers)?;
         TakeoverSetting::read(layers, lease)?;
         is_finalization_manual(layers)?;
         BackupSettings::read(layers)?;

@@ -70,6 +70,9 @@ impl Endpoint {
         if method == Method::POST {
             request = request.header(CONTENT_TYPE, "application/json");
         }
+        if let Some(context) = crate::trace::current() {
+            request = request.header("traceparent", context.to_string());
+        }
         if let Some(secret) = &self.secret {
             let id = format!("msg_{}", crate::env::uuid().simple());
             for (name, value) in signing::headers(secret, &id, &body, SystemTime::now()) {

@@ -23,6 +23,7 @@ use super::{body, descriptors, outage, signals, webchat as chat_page};
 use crate::bot::Bot;
 use crate::provider::{ChatAccess, Link, Webhook, WebhookRequest, WebhookResponse, webchat};
 use crate::store::Store;
+use crate::trace;
 
 impl Bot {
     /// Returns a router to mount in your own axum application. It serves the providers' webhooks at
@@ -168,7 +169,12 @@ async fn handle(
         answer
     };
     let mut answer = match is_post {
-        true => outage::fail_fast(&**store, handled).await,
+        true => {
+            let span = trace::Webhook::new(part("provider").unwrap_or_default(), &parts.headers);
+            let answer = outage::fail_fast(&**store, span.scope(handled)).await;
+            span.end(answer.status);
+            answer
+        }
         false => outage::fail_if_stuck(&**store, handled).await,
     };
     let Some(rest) = rest else { return respond(answer) };

@@ -6,8 +6,7 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tracing::{Event, Level, Subscriber};
-use tracing_subscriber::layer::{Context, Layer};
+use tracing::{Level, Metadata};
 
 const TARGETS: [&str; 4] = [
     "openraft::core::heartbeat::worker",
@@ -22,7 +21,7 @@ const GAP_MAX: Duration = Duration::from_secs(10);
 /// How long failures last before the first warning, and the time between two warnings.
 const INTERVAL: Duration = Duration::from_secs(15);
 
-/// A logging layer that drops those warnings, except for one per [`INTERVAL`] of continued failure.
+/// A filter that drops those warnings, except for one per [`INTERVAL`] of continued failure.
 #[derive(Default)]
 pub(crate) struct LastingFailures(Mutex<Option<Series>>);
 
@@ -41,11 +40,9 @@ impl LastingFailures {
         *series = Some(Series { latest: now, next_warning });
         is_due
     }
-}
 
-impl<S: Subscriber> Layer<S> for LastingFailures {
-    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
-        let about = event.metadata();
+    /// Returns whether an event is logged.
+    pub(crate) fn admits(&self, about: &Metadata<'_>) -> bool {
         if *about.level() != Level::WARN {
             return true;
         }

@@ -124,6 +124,8 @@ row_kinds! {
     RETRY_DELAYS = ("retry_delays", "botmesh.retry/", Owner::Bot);
     /// Never stored: a write to this key changes a journaled message. See `store/waiting.rs`.
     AMENDMENTS = ("amendments", AMEND_ROWS, Owner::Bot);
+    /// The `traceparent` of a message's webhook, under a hash of the message. It names no chat, and expires.
+    TRACES = ("traces", "botmesh.trace/", Owner::Bot);
     CALL_SALT = ("call_salt", SALT_ROW, Owner::Bot);
     JOB_CALLS = ("job_calls", "botmesh.job-calls/", Owner::Bot);
     SHARED_STATE = ("shared", "botmesh.shared/", Owner::Bot);

@@ -24,6 +24,7 @@ use super::link::{Acquaintance, Contacts, Desk, SOCKET_VARIABLE};
 use super::log::LogFile;
 use super::report::Reporter;
 use super::{Event, Options, Order, Output, PAUSE_MAX, PAUSE_MIN, Spec, Variable, WELL_AFTER};
+use crate::json_log;
 use crate::tls::Tls;
 use crate::types::ProcessToken;
 
@@ -269,7 +270,11 @@ impl ChildSupervisor<'_> {
                 Ok(0) | Err(_) => return,
                 Ok(_) => {}
             }
-            log.lock().write(&line);
+            if json_log::is_on() {
+                log.lock().write(json_log::wrap("output", &line).as_bytes());
+            } else {
+                log.lock().write(&line);
+            }
             let text = String::from_utf8_lossy(&line);
             let text = text.trim_end();
             if is_warning(text) {
@@ -294,11 +299,17 @@ async fn ordered(orders: &mut watch::Receiver<Order>, at_least: Order) {
 /// openraft warns at every failed attempt to reach a peer; those stay in the log. So do its errors
 /// about a membership change, which it also returns to the caller.
 fn is_warning(line: &str) -> bool {
-    let head: String = line.chars().take(48).collect();
+    let head = json_head(line).unwrap_or_else(|| line.chars().take(48).collect());
     let is_about_membership =
         head.contains(" ERROR openraft") && line.contains("::api::management");
     head.contains(" WARN ") && !head.contains(" WARN openraft")
         || head.contains(" ERROR ") && !is_about_membership
         || head.starts_with("error: ")
         || head.contains("panicked at")
+}
+
+/// Returns the level and target of a JSON line, as a text line shows them.
+fn json_head(line: &str) -> Option<String> {
+    let line: serde_json::Value = serde_json::from_str(line).ok()?;
+    Some(format!(" {} {}", line["level"].as_str()?, line["target"].as_str()?))
 }

@@ -23,6 +23,11 @@ fn bot(builder: BotBuilder) -> BotBuilder {
             Ok(())
         })
         .on("ask", async |ctx| Ok(ctx.enter(QUESTION, ()).await?))
+        .on("span", async |_| tracing::info_span!("bake").in_scope(|| Ok(())))
+        .on("panic", async |_| {
+            println!("about to panic");
+            panic!("the oven\n\"\u{9b}{}", "€".repeat(100_000))
+        })
         .on("slow", async |ctx| {
             tokio::time::sleep(STEP_TIMEOUT * 2).await;
             Ok(ctx.reply("the handler finished").await?)

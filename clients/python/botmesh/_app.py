@@ -89,7 +89,7 @@ class App:
             raise Failure(503, "the handler is shutting down")
         if scope["method"] == "GET":
             return self._manifest
-        return await self._turn(body, receive)
+        return await self._turn(body, headers.get("traceparent"), receive)
 
     def _authentication_fault(self, headers: dict[str, str], body: bytes) -> str | None:
         if self.key:
@@ -99,7 +99,7 @@ class App:
             return None
         return "the handler has no secret: set BOTMESH_HANDLER_SECRET for it and for the nodes"
 
-    async def _turn(self, body: bytes, receive: Receive) -> bytes:
+    async def _turn(self, body: bytes, traceparent: str | None, receive: Receive) -> bytes:
         if self._loop is not asyncio.get_running_loop():
             self._loop, self._connections = asyncio.get_running_loop(), Connections()
         try:
@@ -107,6 +107,7 @@ class App:
             if request["version"] != VERSION:
                 version = request["version"]
                 raise Failure(400, f"unsupported protocol version {version!r}: upgrade botmesh")
+            request["traceparent"] = traceparent
             turn = request["turn"]
             operations = Operations(self._connections, turn["url"], turn["token"])
             run = self._handle(request, operations)

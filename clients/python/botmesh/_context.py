@@ -74,6 +74,8 @@ class Context:
         """The chat's JSON state. Changes are committed when the handler returns."""
         self.attempt: int = request["attempt"]
         """The number of this attempt, starting at 1."""
+        self.traceparent: str | None = request.get("traceparent")
+        """The W3C trace context of this turn, if the node exports traces."""
         self.args: str = ""
         """The text after the command, in an `on_command` handler."""
         self._match: re.Match[str] | None = None

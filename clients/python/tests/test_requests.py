@@ -95,6 +95,16 @@ class RequestTest(unittest.IsolatedAsyncioTestCase):
         verified = Webhook(SECRET).verify(body, {**headers, "webhook-signature": ours})
         self.assertEqual(verified, json.loads(body))
 
+    async def test_a_handler_receives_the_traceparent_header(self) -> None:
+        @self.bot.on_message()
+        async def reply(ctx: Context) -> str:
+            return ctx.traceparent or "none"
+
+        body = turn()
+        self.assertEqual(await post(self.bot, body), (200, {"say": {"text": "none"}}))
+        headers = {**signed(body), "traceparent": "00-a-b-01"}
+        self.assertEqual(await post(self.bot, body, headers), (200, {"say": {"text": "00-a-b-01"}}))
+
     async def test_a_secret_is_required_unless_run_listens_on_loopback(self) -> None:
         with patch.dict(os.environ, BOTMESH_HANDLER_SECRET=""):
             bot = Bot()

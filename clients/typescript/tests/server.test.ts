@@ -42,6 +42,15 @@ async function call(bot: Pick<Bot, 'fetch'>, init: RequestInit): Promise<string>
   return `${response.status} ${await response.text()}`
 }
 
+test('a handler receives the traceparent header', async () => {
+  const bot = new Bot({ secret: SECRET }).onMessage((ctx) => ctx.traceparent ?? 'none')
+  const init = signed(turn('hi'))
+  equal(await call(bot, init), '200 {"say":["none"]}')
+  const headers = new Headers(init.headers)
+  headers.set('traceparent', '00-a-b-01')
+  equal(await call(bot, { ...init, headers }), '200 {"say":["00-a-b-01"]}')
+})
+
 test('the example of the Standard Webhooks libraries verifies', () => {
   const headers: Record<string, string> = {
     'webhook-id': 'msg_p5jXN8AQM9LWM0D4loKWxJek',

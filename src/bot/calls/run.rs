@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use tracing::Instrument;
 
 use super::error::CallError;
 use super::key;
@@ -15,6 +16,7 @@ use crate::bot::error::{BoxError, Result};
 use crate::bot::work_metrics::CallOutcome;
 use crate::coordinator::error::LostReason;
 use crate::store::{CommitError, Op, StoreError};
+use crate::trace;
 
 /// The number of calls of one message, visit or job occurrence.
 const CALLS_MAX: usize = 256;
@@ -102,10 +104,14 @@ impl Run {
     pub(crate) async fn call(&self, request: Request<'_>) -> Result<Option<String>> {
         let place = self.tally.lock().take_place(&request.name, request.about.clone());
         let mut attempt = Attempt { run: self, place, failure: None, succeeded: false };
+        let span = trace::call(&request.name);
         let result = match self.is_recorded {
-            true => attempt.recorded(&*self.host, request).await,
-            false => attempt.unrecorded(request).await,
+            true => attempt.recorded(&*self.host, request).instrument(span.clone()).await,
+            false => attempt.unrecorded(request).instrument(span.clone()).await,
         };
+        if result.is_err() {
+            trace::fail(&span, "failed");
+        }
         match (&result, &mut attempt.failure) {
             (Ok(_), _) => attempt.succeeded = true,
             (Err(error), Some(why)) => {

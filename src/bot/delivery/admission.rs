@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::failures;
 use super::later::Later;
 use super::record::{OWN_KINDS, admit};
+use super::spans::Enqueuing;
 use crate::bot::error::RuntimeError;
 use crate::bot::events::Event;
 use crate::bot::services::intake::{Begun, PendingDelivery, WAITING_MAX};
@@ -56,6 +57,7 @@ impl Inbox for BotInbox {
         self.services.calendar.stamp(&mut messages);
         let ignored = self.remove_unusable_stops(&mut messages);
         let admits = self.check(&messages)?;
+        let spans = Enqueuing::begin(&self.services, &messages).await;
         let lead = self.lead()?;
         let arriving = self.services.metrics.arriving(&messages, self.services.clock.now());
         let delivered = match lead {
@@ -64,7 +66,7 @@ impl Inbox for BotInbox {
             None => self.admit(admits).await,
         }?;
         arriving.admitted(&delivered);
-        Ok(with_ignored(delivered, &ignored))
+        Ok(with_ignored(spans.end(delivered), &ignored))
     }
 
     async fn deliver_past(
@@ -76,13 +78,14 @@ impl Inbox for BotInbox {
         self.services.calendar.stamp(&mut messages);
         let ignored = self.remove_unusable_stops(&mut messages);
         let admits = self.check(&messages)?;
+        let spans = Enqueuing::begin(&self.services, &messages).await;
         let lead = self.lead()?;
         let row = cursor_of(provider);
         let arriving = self.services.metrics.arriving(&messages, self.services.clock.now());
         if let Some(lead) = lead.filter(|_| self.services.durable) {
             let delivered = self.admit_under(&lead, admits, Some((row, cursor))).await?;
             arriving.admitted(&delivered);
-            return Ok(with_ignored(delivered, &ignored));
+            return Ok(with_ignored(spans.end(delivered), &ignored));
         }
         let delivered = match self.services.durable {
             true => self.admit(admits).await?,
@@ -93,7 +96,7 @@ impl Inbox for BotInbox {
         let put = Op::Put { row, value: cursor, expect: Expect::Any, ttl_ms: None };
         let written = self.services.store.commit(Authority::Nobody, vec![put]).await;
         written.map_err(|error| unavailable(error.to_string()))?;
-        Ok(with_ignored(delivered, &ignored))
+        Ok(with_ignored(spans.end(delivered), &ignored))
     }
 
     async fn cursor(&self, provider: &str) -> Result<Option<Vec<u8>>, DeliverError> {

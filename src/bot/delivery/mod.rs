@@ -14,6 +14,7 @@
 //! | `preview`, `preview_edits` | show a streamed answer before its final reply exists |
 //! | `unsent` | reads what is to be sent next, and what of it is in doubt |
 //! | `send` | one send, for as long as its lease is renewed |
+//! | `spans` | places a message's spans in its trace |
 //! | `failures` | failures that a platform reports late |
 //! | `undelivered`, `undelivered_rows` | replies that their platform did not take |
 
@@ -29,6 +30,7 @@ pub(crate) mod preview_edits;
 pub(crate) mod priority;
 pub(crate) mod record;
 pub(crate) mod send;
+pub(crate) mod spans;
 mod tag_rows;
 pub(crate) mod tagged;
 pub(crate) mod tags;

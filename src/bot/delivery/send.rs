@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::{files, tagged};
+use tracing::Instrument;
+
+use super::{files, spans, tagged};
 use crate::bot::services::{Phase, Services};
 use crate::clock::{BootInstant, ended};
 use crate::content::{Content, Platform};
@@ -120,7 +122,9 @@ pub(crate) async fn hand_over(
     // A provider that lists its replies needs no second copy of them.
     let in_flight =
         (provider.capabilities().listed == 0).then(|| services.sender.recent.begin(&said.0.chat));
-    let sent = under_lease(services, provider, said, me).await;
+    let span = spans::send(services, said.0).await;
+    let sent = under_lease(services, provider, said, me).instrument(span.clone()).await;
+    spans::sent(span, sent.as_ref().err());
     if let (Some(in_flight), Ok(id)) = (in_flight, &sent) {
         in_flight.accepted(id, said);
     }

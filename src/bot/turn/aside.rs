@@ -1,5 +1,7 @@
 //! What is handled inside of a conversation without being its answer, and the first word of somebody.
 
+use tracing::Instrument;
+
 use serde::Deserialize;
 
 use super::give_on::Given;
@@ -153,8 +155,9 @@ impl TurnRun {
         self.take_gathered(routed, ctx);
         let driven = {
             let mut running = routed.handler.call(ctx);
-            let early = self.scope.clone();
-            drive(&self.runtime, &self.scope, running.as_mut(), || false, early).await
+            let (early, span) = (self.scope.clone(), crate::trace::handler(&routed.route));
+            let run = drive(&self.runtime, &self.scope, running.as_mut(), || false, early);
+            run.instrument(span).await
         };
         let handled = self.handled(&routed.route.to_string(), driven);
         self.scope.set_step_timeout(None);

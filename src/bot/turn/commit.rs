@@ -3,6 +3,8 @@
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use tracing::Span;
+
 use super::early_commit::Progress;
 use super::failure_notice::tell_of_failure;
 use super::measure::replies_in;
@@ -21,6 +23,7 @@ use crate::bot::services::{Phase, retry_delay};
 use crate::coordinator::error::LostReason;
 use crate::provider::room;
 use crate::store::{CommitError, Expect, Op, Outgoing};
+use crate::trace;
 use crate::types::Revision;
 
 /// The pauses after failed attempts at a message. Together they outlast the restart of a database; the chat's
@@ -62,6 +65,11 @@ impl TurnRun {
             self.scope.finish_edits().await;
         }
         let error = if let End::Failed(error) = &end { Some(error) } else { None };
+        match &end {
+            End::Failed(_) | End::FailedForGood(_) => trace::fail(&Span::current(), "failed"),
+            End::Lost(_) => trace::fail(&Span::current(), "canceled"),
+            _ => {}
+        }
         let postponing = self.postpone(error).await;
         if postponing == Postponing::Done {
             return;
@@ -398,6 +406,7 @@ impl TurnRun {
 
     /// Reports a failure and waits a little before the message comes again.
     pub(crate) async fn failed(&self, error: RuntimeError) {
+        trace::fail(&Span::current(), "failed");
         // A defect is no outage: waiting does not mend it.
         let is_defect = matches!(error, RuntimeError::Panicked { .. });
         let delay = RetryAfter::requested_by(&error, self.runtime.clock.wall_ms());

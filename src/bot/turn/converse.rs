@@ -5,6 +5,8 @@ use std::sync::atomic::AtomicBool;
 
 use serde_json::Value;
 
+use tracing::Instrument;
+
 use super::early_commit::Progress;
 use super::run_step::{Driven, drive};
 use super::state::{End, Fresh, OpenConversation, TurnRun};
@@ -181,8 +183,10 @@ impl TurnRun {
         }
         let waits = || core.waits();
         let early = run.progress.clone();
+        let span = crate::trace::step(run.live.flow.plan.name, || core.step().0);
         let running = run.live.running.as_mut();
-        let driven = drive(&self.runtime, &self.scope, running, waits, early).await;
+        let driven =
+            drive(&self.runtime, &self.scope, running, waits, early).instrument(span).await;
         let left = core.take_back();
         // A recorded call may have waited for the upgrade, and its record lasts only if the step can be replayed.
         core.log_if(|| self.runtime.has_durable_steps());

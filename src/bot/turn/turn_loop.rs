@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures_util::future::join;
 use tokio::sync::OwnedSemaphorePermit;
+use tracing::Instrument;
 
 use super::forward::forward;
 use super::interrupted::{pause, share};
@@ -15,6 +16,7 @@ use super::scope::{Cause, Scope};
 use super::state::TurnRun;
 use crate::bot::delivery::gathered::Journaled;
 use crate::bot::delivery::record::KIND_POST;
+use crate::bot::delivery::spans;
 use crate::bot::error::RuntimeError;
 use crate::bot::services::{Phase, retry_delay};
 use crate::coordinator::{Interruptions, JournaledTurn, Ticket, Turn};
@@ -131,12 +133,13 @@ pub(crate) async fn work(
     let mut held = runtime.chats.hold(&message.chat, began).await;
     // The author's code sees a crash of its service as an attempt.
     let shown = attempt.saturating_add(rerun.as_ref().map_or(0, |rerun| rerun.crashes));
+    let span = spans::turn(&services, &message, shown, matches!(cause, Cause::Timer(_))).await;
     let scope = Scope::new(services.clone(), turn, message, cause, shown, retried);
     let (places, gathered) = (permits.into(), gathered.into());
     let run = TurnRun { runtime, scope, attempt, began, rerun, places, gathered };
     tokio::select! {
         biased;
-        () = run.run(&mut held) => {}
+        () = run.run(&mut held).instrument(span) => {}
         never = run.scope.repeat_typing() => match never {},
         never = make_room_once_streaming(&run), if shown > 1 => match never {},
     }

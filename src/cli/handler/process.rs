@@ -27,6 +27,7 @@ use super::SECRET_VARIABLE;
 use crate::cli::failure::Failure;
 use crate::cli::output::{escape, say};
 use crate::config::HostPort;
+use crate::json_log;
 use crate::platform::ProcessGroup;
 use crate::supervise::{PARENT_VARIABLE, SOCKET_VARIABLE};
 
@@ -56,7 +57,7 @@ pub(crate) enum Mode {
     /// Like `Up`, but the output goes to stderr, because stdout has the chat or a report.
     Quiet,
     /// `run`: a command that fails must not cost the cluster a voter, so it is restarted even if it has never
-    /// listened. It inherits stdout and stderr.
+    /// listened. It inherits stdout and stderr, unless its output has to be converted to JSON.
     Node,
 }
 
@@ -228,7 +229,8 @@ impl Runner {
         let group = ProcessGroup::new().map_err(|error| {
             Failure::Other(format!("cannot create a process group for the handler: {error}"))
         })?;
-        let output = || if *mode == Mode::Node { Stdio::inherit() } else { Stdio::piped() };
+        let inherits = *mode == Mode::Node && !json_log::is_on();
+        let output = || if inherits { Stdio::inherit() } else { Stdio::piped() };
         let mut command = Command::new(program);
         command
             .args(arguments)
@@ -298,8 +300,13 @@ async fn show(pipe: Option<impl AsyncRead + Unpin>, mode: Mode) {
     let Some(mut pipe) = pipe.map(BufReader::new) else { return };
     let mut line = Vec::new();
     while let Ok(1..) = (&mut pipe).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await {
-        let text = String::from_utf8_lossy(&line).trim_end().replace('\t', "    ");
-        mode.print(&format!("handler | {text}"));
+        if mode == Mode::Node {
+            // Stderr may be closed.
+            let _ = io::stderr().write_all(json_log::wrap("handler", &line).as_bytes());
+        } else {
+            let text = String::from_utf8_lossy(&line).trim_end().replace('\t', "    ");
+            mode.print(&format!("handler | {text}"));
+        }
         line.clear();
     }
 }

@@ -67,22 +67,23 @@ pub fn qr(code: &str) -> Option<String> {
 
 /// Shows it on the terminal.
 pub(crate) fn on_terminal(step: &Pairing) {
-    match step {
+    let text = match step {
         Pairing::Qr { code, valid } => {
             let drawn = qr(code).unwrap_or_else(|| code.clone());
             let valid = valid.as_secs();
-            eprintln!("Scan this code in WhatsApp > Linked devices within {valid} s:\n\n{drawn}");
+            format!("Scan this code in WhatsApp > Linked devices within {valid} s:\n\n{drawn}")
         }
         Pairing::Code { code, valid } => {
             let valid = valid.as_secs();
-            eprintln!(
+            format!(
                 "Enter this code in WhatsApp > Linked devices > Link with phone number: {code} \
                  (valid for {valid} s)"
-            );
+            )
         }
-        Pairing::Linked { account } => eprintln!("Linked to {account}."),
-        Pairing::Failed { why } => eprintln!("Linking failed: {why}"),
-    }
+        Pairing::Linked { account } => format!("Linked to {account}."),
+        Pairing::Failed { why } => format!("Linking failed: {why}"),
+    };
+    crate::json_log::print(tracing::Level::INFO, &text);
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::options::Start;
@@ -36,7 +37,9 @@ const ROUND: Duration = Duration::from_millis(250);
 /// Between two looks for lost members.
 const FIND_AGAIN: Duration = Duration::from_millis(500);
 /// How often the same reason is logged.
-const SAY_EVERY: u32 = 16;
+const LOG_EVERY: Duration = Duration::from_secs(4);
+/// Nodes that start together wait for each other, so a shorter wait is not worth a warning.
+const WARN_AFTER: Duration = Duration::from_secs(10);
 /// How long one question may take.
 const ASK_WITHIN: Duration = Duration::from_secs(2);
 /// How long a join may take on the other side: an entry and a membership change.
@@ -70,7 +73,7 @@ pub(crate) async fn join(
     addresses: Vec<String>,
     replaces: Option<NodeId>,
 ) -> Result<(), NodeError> {
-    let mut said = 0;
+    let mut waiting = Waiting::default();
     loop {
         let mut why = Vec::new();
         for address in &addresses {
@@ -84,17 +87,29 @@ pub(crate) async fn join(
                 }
             }
         }
-        wait(&inner, "waiting to join", &why.join("; "), &mut said).await;
+        wait(&inner, "waiting to join", &why.join("; "), &mut waiting).await;
     }
 }
 
+/// When a node began to wait for its cluster, and when it last logged the reason.
+#[derive(Default)]
+struct Waiting {
+    since: Option<Instant>,
+    logged: Option<Instant>,
+}
+
 /// Says why it waits, now and then, and waits for the next round.
-async fn wait(inner: &NodeState, what: &str, why: &str, said: &mut u32) {
+async fn wait(inner: &NodeState, what: &str, why: &str, waiting: &mut Waiting) {
     let advice = if why.contains(Problem::NOT_JOINED) { LOST_MAJORITY_ADVICE } else { "" };
-    if said.is_multiple_of(SAY_EVERY) {
-        tracing::warn!(name = inner.options.name, "{what}: {why}{advice}");
+    let now = Instant::now();
+    if waiting.logged.is_none_or(|at| now - at >= LOG_EVERY) {
+        waiting.logged = Some(now);
+        if now - *waiting.since.get_or_insert(now) < WARN_AFTER {
+            tracing::info!(name = inner.options.name, "{what}: {why}{advice}");
+        } else {
+            tracing::warn!(name = inner.options.name, "{what}: {why}{advice}");
+        }
     }
-    *said = said.wrapping_add(1);
     inner.phase.send_replace(Phase::Seeking(format!("{what}: {why}{advice}")));
     tokio::time::sleep(ROUND).await;
 }
@@ -210,7 +225,7 @@ async fn look_at(inner: &NodeState, address: &str) -> Seen {
 /// Symmetric start: see the module's head.
 pub(crate) async fn expect(inner: Arc<NodeState>, peers: Vec<String>) -> Result<(), NodeError> {
     let own = &inner.options.advertise;
-    let mut said = 0;
+    let mut waiting = Waiting::default();
     loop {
         let others: Vec<&String> = peers.iter().filter(|peer| *peer != own).collect();
         let looks = others.iter().map(|address| look_at(&inner, address));
@@ -251,7 +266,7 @@ pub(crate) async fn expect(inner: Arc<NodeState>, peers: Vec<String>) -> Result<
         if why.is_empty() {
             why = format!("waiting for {} to bootstrap the cluster", first.unwrap_or_default());
         }
-        wait(&inner, &what, &why, &mut said).await;
+        wait(&inner, &what, &why, &mut waiting).await;
     }
 }
 

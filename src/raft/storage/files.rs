@@ -142,7 +142,8 @@ pub(crate) fn free_bytes(dir: &Path) -> io::Result<u64> {
 /// on, and a failed sync must not be tried again (the kernel has dropped the pages).
 pub(crate) fn fatal(what: &str, error: &dyn std::fmt::Display) -> ! {
     tracing::error!(%error, "{what}; exiting to avoid acknowledging writes that may be lost");
-    eprintln!("botmesh: {what}: {error}; exiting; no later write was acknowledged");
+    let last = format!("botmesh: {what}: {error}; exiting; no later write was acknowledged");
+    crate::json_log::print(tracing::Level::ERROR, &last);
     std::process::abort()
 }
 

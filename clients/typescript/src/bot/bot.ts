@@ -125,7 +125,7 @@ export class Bot<S extends object = Record<string, unknown>> {
     }
     this.#service = {
       manifest: () => this.#manifest(),
-      turn: (body, onClosed) => this.#turn(body, onClosed),
+      turn: (body, onClosed, traceparent) => this.#turn(body, onClosed, traceparent),
       report: (error) => this.#report(error, undefined),
     }
     this.#mounted = new Endpoint(this.#service, this.#key)
@@ -293,11 +293,15 @@ export class Bot<S extends object = Record<string, unknown>> {
     return this.#cachedManifest
   }
 
-  async #turn(body: Uint8Array, onClosed: (listener: () => void) => void): Promise<Reply> {
+  async #turn(
+    body: Uint8Array,
+    onClosed: (listener: () => void) => void,
+    traceparent: string | undefined,
+  ): Promise<Reply> {
     const parsed = parse(body)
     const fault = requestFault(parsed)
     if (fault !== undefined) return errorReply(400, `invalid turn request: ${fault}`)
-    const request = parsed as TurnRequest
+    const request = { ...parsed as TurnRequest, traceparent }
     const report = (error: unknown): void => this.#report(error, request.chat)
     const turn = new Turn(request.turn.url, request.turn.token, report)
     onClosed(() => turn.lose('the node closed the connection: it stopped, or the turn timed out'))

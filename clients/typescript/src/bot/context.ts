@@ -65,6 +65,8 @@ export class Context<S extends object = Record<string, unknown>> {
   readonly chat: string
   /** The attempt number, starting at 1. */
   readonly attempt: number
+  /** The W3C trace context of this turn, if the node exports traces. */
+  readonly traceparent: string | undefined
   /** The turn's messages, oldest first. There are several only with `gatherMs`. */
   readonly messages: readonly Message[]
   /** The newest message. */
@@ -83,6 +85,7 @@ export class Context<S extends object = Record<string, unknown>> {
     this.id = request.id
     this.chat = request.chat
     this.attempt = request.attempt
+    this.traceparent = request.traceparent
     this.messages = request.messages
     this.message = request.messages.at(-1) as Message
     this.text = request.messages.map(({ text }) => text).filter((text) => text !== '').join('\n')

@@ -16,6 +16,8 @@ export interface TurnRequest {
   readonly state?: unknown
   readonly with_person?: boolean
   readonly conversation?: { name: string; input: unknown; id: string } | null
+  /** From the header of that name. */
+  readonly traceparent?: string | undefined
   readonly turn: { url: string; token: string }
 }
 

@@ -44,7 +44,11 @@ export interface Server {
 export interface Service {
   manifest(): { revision: string; body: string }
   /** Runs a turn. `onClosed` registers a function to call if the node closes the connection. */
-  turn(body: Uint8Array, onClosed: (listener: () => void) => void): Promise<Reply>
+  turn(
+    body: Uint8Array,
+    onClosed: (listener: () => void) => void,
+    traceparent: string | undefined,
+  ): Promise<Reply>
   report(error: unknown): void
 }
 
@@ -165,7 +169,7 @@ export class Endpoint {
     if (request.method === 'GET') return { status: 200, body: this.service.manifest().body }
     // Only after the body was read, because the node treats a reset connection as a crash.
     if (this.#isDraining) return errorReply(503, 'the handler is shutting down')
-    const turn = this.service.turn(body, request.onClosed)
+    const turn = this.service.turn(body, request.onClosed, request.header('traceparent'))
     this.#track(request.written ?? turn)
     return turn
   }
