@@ -450,6 +450,7 @@ impl BotBuilder {
             activity: Activity::default(),
             chats: LiveChats::new(self.unload_after),
             intake: Intake::new(),
+            prune_causes: tokio::sync::Notify::new(),
             pulse: Pulse::default(),
             sender: Sender::default(),
             phase: watch::channel(Phase::Open).0,

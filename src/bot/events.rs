@@ -10,6 +10,7 @@ use tokio_stream::wrappers::BroadcastStream;
 
 use super::error::RuntimeError;
 use super::metrics::Counts;
+use super::recent_failures::{FailedAttempt, RecentFailures};
 use crate::coordinator::error::LostReason;
 use crate::provider::Receipt;
 use crate::types::{ChatKey, Fence, Incarnation, TicketId, hidden};
@@ -187,11 +188,16 @@ pub enum Event {
 pub(crate) struct Emitter {
     sender: broadcast::Sender<Event>,
     pub(crate) counts: Arc<Counts>,
+    pub(crate) failures: Arc<RecentFailures>,
 }
 
 impl Emitter {
     pub(crate) fn new() -> Self {
-        Self { sender: broadcast::channel(1024).0, counts: Arc::new(Counts::new()) }
+        Self {
+            sender: broadcast::channel(1024).0,
+            counts: Arc::new(Counts::new()),
+            failures: Arc::default(),
+        }
     }
 
     pub(crate) fn subscribe(&self) -> Events {
@@ -207,7 +213,18 @@ impl Emitter {
     }
 
     pub(crate) fn error(&self, key: Option<String>, error: impl Into<RuntimeError>) {
-        self.emit(Event::Error { key, error: Arc::new(error.into()) });
+        self.error_during(key, error.into(), FailedAttempt::default());
+    }
+
+    /// Emits the error that ended an attempt at a message.
+    pub(crate) fn error_during(
+        &self,
+        key: Option<String>,
+        error: RuntimeError,
+        attempt: FailedAttempt<'_>,
+    ) {
+        self.failures.add(key.as_deref(), &error, attempt);
+        self.emit(Event::Error { key, error: Arc::new(error) });
     }
 }
 

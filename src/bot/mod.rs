@@ -117,6 +117,7 @@ pub(crate) mod options;
 pub(crate) mod outreach;
 pub(crate) mod overrides;
 pub(crate) mod people;
+pub(crate) mod recent_failures;
 pub(crate) mod route;
 pub(crate) mod runtime;
 pub(crate) mod schedule;

@@ -7,6 +7,7 @@ use clap::{Args, Parser, Subcommand};
 
 use super::backup::{BackupArgs, RecoverArgs, RestoreArgs};
 use super::bench::args::Measurement;
+use super::console::ConsoleArgs;
 use super::encryption::CertificatesArgs;
 use super::failure::Failure;
 use super::node_args::{CallArgs, HandlerArgs, LeaveArgs, RunArgs, TuningArgs};
@@ -63,7 +64,7 @@ pub(crate) enum Verb {
     /// Show the nodes, sessions, leader leases and turns of the cluster
     Status(CallArgs),
     /// Print a single-use login link for the web console
-    Console(CallArgs),
+    Console(ConsoleArgs),
     /// Show the status of the cluster and refresh it continuously
     Top(TopArgs),
     /// Check this machine's disk, limits, ports, clock and connections to other nodes
@@ -251,10 +252,10 @@ impl Cli {
             Verb::YieldLeader(args)
             | Verb::Status(args)
             | Verb::Doctor(args)
-            | Verb::Snapshot(args)
-            | Verb::Console(args) => {
+            | Verb::Snapshot(args) => {
                 args.layer(&mut layers);
             }
+            Verb::Console(args) => args.call.layer(&mut layers),
         }
         Ok(layers)
     }

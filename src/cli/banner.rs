@@ -5,6 +5,7 @@ use super::output::{program, quoted};
 use super::secret;
 use crate::config::{HostPort, Settings};
 use crate::http::console;
+use crate::http::console::pass::Access;
 use crate::types::ChatAccess;
 
 /// Returns the banner. `flags` are the flags of `up` that it forwards to its nodes.
@@ -44,7 +45,7 @@ pub(crate) fn banner(settings: &Settings, own: &Program, flags: &[String]) -> St
     }
     lines.push(status);
     if let Ok(secret) = secret::read(&secret::path(settings)) {
-        lines.push(format!("  console  {}", console::link(&cluster, &secret)));
+        lines.push(format!("  console  {}", console::link(&cluster, &secret, Access::Full)));
     }
     lines.push("  Ctrl-C stops all nodes and keeps their data".to_owned());
     lines.join("\n")

@@ -26,6 +26,7 @@ pub(crate) mod bench;
 pub(crate) mod chat;
 pub(crate) mod client;
 pub(crate) mod config_check;
+pub(crate) mod console;
 pub mod demo;
 pub(crate) mod doctor;
 pub(crate) mod encryption;
@@ -225,11 +226,7 @@ fn dispatch(
         Verb::Restore(args) => call(backup::restore(&settings, args)),
         Verb::Recover(args) => call(backup::recover(&settings, args)),
         Verb::Top(args) => call(operate::top(&settings, args)),
-        Verb::Console(_) => {
-            let secret = secret::read(&secret::path(&settings))?;
-            say(&crate::http::console::link(&settings.cluster.dialled_here().to_string(), &secret));
-            Ok(())
-        }
+        Verb::Console(args) => console::credential(&settings, args).map(|text| say(&text)),
         Verb::Doctor(args) => {
             // Their secrets may only be available to the service's user.
             let providers = providers::of(&layers).unwrap_or_default();

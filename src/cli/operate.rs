@@ -57,6 +57,8 @@ struct Message {
     ticket: u64,
     chat: String,
     attempts: u32,
+    at_ms: Option<u64>,
+    error: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -65,6 +67,11 @@ struct Reply {
     chat: String,
     why: String,
     at_ms: u64,
+}
+
+fn time(at_ms: Option<u64>) -> String {
+    let time = at_ms.and_then(|ms| jiff::Timestamp::from_second((ms / 1000).cast_signed()).ok());
+    time.map_or("-".to_owned(), |time| time.to_string())
 }
 
 /// Reads all pages of `GET /bot/dead` into one.
@@ -98,18 +105,16 @@ pub(crate) async fn dead(settings: &Settings, what: &Dead) -> Result<String, Fai
             let given =
                 given.map_err(|error| Failure::Other(format!("unexpected response: {error}")))?;
             let messages = given.messages.iter().map(|one| {
-                let why = format!("message failed after {} attempts", one.attempts);
-                // The time of a message's last attempt is not stored.
-                [one.ticket.to_string(), one.chat.clone(), why, "-".to_owned()]
+                let mut why = format!("message failed after {} attempts", one.attempts);
+                why.extend(one.error.iter().map(|error| format!(": {error}")));
+                [one.ticket.to_string(), one.chat.clone(), why, time(one.at_ms)]
             });
             let replies = given.replies.iter().map(|one| {
-                let time = jiff::Timestamp::from_second((one.at_ms / 1000).cast_signed());
-                let time = time.map_or("-".to_owned(), |time| time.to_string());
                 [
                     one.id.clone(),
                     one.chat.clone(),
                     format!("reply not delivered: {}", one.why),
-                    time,
+                    time(Some(one.at_ms)),
                 ]
             });
             return Ok(match given.messages.len() + given.replies.len() {

@@ -306,7 +306,8 @@ impl Parts {
             operated.clone(),
             secret.clone(),
             std::env::args_os().any(|argument| argument == UNDER_UP),
-        );
+        )
+        .describing(status::describer(&program, settings.witness));
         let bots = (!settings.witness).then(|| operated.clone());
         let drains = http::drain::Drains::new(node.clone(), bots);
         let app = http::cluster::router(http::cluster::Parts {

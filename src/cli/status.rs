@@ -1,6 +1,7 @@
 //! `status`: a table of the cluster, and the route at which each node describes its own program.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::routing::get;
@@ -14,6 +15,7 @@ use super::frame::Program;
 use super::node_args::CallArgs;
 use super::{stored_files, upgrade};
 use crate::config::{HostPort, Settings};
+use crate::http::console::Describer;
 use crate::raft::{NodeStatus, Role, Status};
 use crate::types::NodeId;
 
@@ -46,6 +48,12 @@ impl Description {
 
 /// Returns the route that describes this node's program.
 pub(crate) fn router(program: &Program, witness: bool) -> Router {
+    let describe = describer(program, witness);
+    Router::new().route(PATH, get(move || async move { Json(describe()) }))
+}
+
+/// Returns a function that describes this node's program as JSON.
+pub(crate) fn describer(program: &Program, witness: bool) -> Describer {
     let description = Description {
         name: program.name.clone(),
         version: program.version.clone(),
@@ -54,11 +62,10 @@ pub(crate) fn router(program: &Program, witness: bool) -> Router {
         handler_reachable: None,
     };
     let handler = program.handler.clone();
-    let describe = move || async move {
-        let handler_reachable = handler.map(|handler| handler.http.is_reachable());
-        Json(Description { handler_reachable, ..description })
-    };
-    Router::new().route(PATH, get(describe))
+    Arc::new(move || {
+        let handler_reachable = handler.as_ref().map(|handler| handler.http.is_reachable());
+        serde_json::json!(Description { handler_reachable, ..description.clone() })
+    })
 }
 
 /// `botmesh status`.

@@ -2,7 +2,8 @@
 //! checks and metrics.
 //!
 //! Every route requires the cluster secret, even on loopback, because other local processes are not
-//! trusted. The exceptions are `/livez`, `/readyz`, `/metrics` and the console's static page.
+//! trusted. The exceptions are `/livez`, `/readyz`, `/metrics` and the console's static files.
+//! The console's credentials open some routes; see `console/access.rs`.
 
 use std::sync::Arc;
 
@@ -98,7 +99,7 @@ pub(super) const HEALTH: [&str; 3] = ["/livez", "/readyz", "/metrics"];
 
 /// Whether a path answers without the secret.
 fn is_open(path: &str) -> bool {
-    HEALTH.contains(&path) || path == console::PAGE_PATH
+    HEALTH.contains(&path) || console::assets::is_asset(path)
 }
 
 async fn demand_secret(secret: &Secret, mut request: Request, next: Next) -> Response {
@@ -109,9 +110,10 @@ async fn demand_secret(secret: &Secret, mut request: Request, next: Next) -> Res
     if secret.admits(given) {
         return serve_until_revoked(secret, request, next).await;
     }
-    if !console::admits(secret, &request) {
-        return ApiError::Unauthorized.into_response();
-    }
+    match console::access::check(secret, &request) {
+        Ok(access) => request.extensions_mut().insert(access),
+        Err(rejection) => return rejection.into_response(),
+    };
     // The node's own routes ask for the secret themselves.
     if let Ok(bearer) = secret.bearer().parse() {
         request.headers_mut().insert(AUTHORIZATION, bearer);

@@ -3,7 +3,7 @@
 //! | connection | access |
 //! |---|---|
 //! | TLS with a certificate that the cluster trusts | all routes; the secret is still required |
-//! | plaintext from this machine | the console, because a browser would warn about the certificate |
+//! | plaintext from this machine | the console, because a browser would warn about the certificate, and read-only tokens |
 //! | any other | health checks and metrics |
 
 use axum::Router;
@@ -29,7 +29,7 @@ async fn demand(request: Request, next: Next) -> Response {
         _ if HEALTH.contains(&path) => None,
         Some(Channel { certified: true, .. }) => None,
         Some(Channel { encrypted: true, .. }) => Some(ApiError::CertificateRequired),
-        Some(Channel { local: true, .. }) if console::is_its(&request) => None,
+        Some(Channel { local: true, .. }) if console::access::is_console_request(&request) => None,
         _ => Some(ApiError::TlsRequired),
     };
     match refusal {

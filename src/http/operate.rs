@@ -2,7 +2,7 @@
 //!
 //! | request | response |
 //! |---|---|
-//! | `GET /bot/dead[?after=NEXT]` | `{messages: [{ticket, id, chat, attempts}], replies: [{id, chat, why, at_ms}], next?}`; up to 1,000 replies per page |
+//! | `GET /bot/dead[?after=NEXT]` | `{messages: [{ticket, id, chat, attempts, at_ms?, error?}], replies: [{id, chat, why, at_ms}], next?}`; up to 1,000 replies per page |
 //! | `POST /bot/dead` `{id, action: "retry" or "drop"}` | `{done}`; for a message, pass its ticket as `id` |
 //! | `GET /bot/chat?key=KEY[&all]` | the chat's status; with `all`, also its stored data, including message text |
 
@@ -17,9 +17,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::bot::Bot;
+use crate::bot::services::dead_causes;
 use crate::group::{Group, look};
 use crate::provider::webhook::form_pairs;
-use crate::types::{ChatKey, Prefix, TicketId, excerpt};
+use crate::types::{ChatKey, Prefix, TicketId};
 
 /// Undelivered replies on one page of `GET /bot/dead`.
 const DEAD_REPLIES_MAX: usize = 1_000;
@@ -92,15 +93,21 @@ async fn dead(
         None => bot.store().dead_letter_summaries().await.map_err(unread)?,
         Some(_) => Vec::new(),
     };
+    let tickets: Vec<TicketId> = letters.iter().map(|letter| letter.ticket).collect();
+    let causes = dead_causes::read(&*bot.store(), tickets).await.map_err(unread)?;
     let letters = letters.into_iter().map(|letter| {
-        json!({
+        let mut shown = json!({
             "ticket": letter.ticket, "id": letter.record.id, "chat": letter.record.chat,
             "attempts": letter.record.attempts,
-        })
+        });
+        if let Some(cause) = causes.get(&letter.ticket) {
+            (shown["at_ms"], shown["error"]) = (cause.at_ms.into(), cause.error.clone().into());
+        }
+        shown
     });
     let (handle, mut replies, mut next) = (bot.handle(), Vec::new(), None);
     let visited = handle.visit_undelivered(after, |row, kept| {
-        let (id, chat, why) = (kept.id, kept.chat.to_string(), excerpt(kept.why));
+        let (id, chat, why) = (&kept.id, kept.chat.to_string(), kept.reason());
         replies.push(json!({ "id": id, "chat": chat, "why": why, "at_ms": kept.at_ms }));
         next = (replies.len() == DEAD_REPLIES_MAX).then_some(row.key);
         next.is_none()
@@ -139,6 +146,7 @@ async fn resolve_dead_letter(
     if let Ok(ticket) = id.parse()
         && bot.store().settle_dead_letter(TicketId(ticket), retry).await.map_err(unread)?
     {
+        bot.handle().services.prune_causes.notify_one();
         return Ok(Json(json!({ "done": true })));
     }
     let handle = bot.handle();

@@ -28,7 +28,7 @@
 //! | `rekey` | a chat's key that changes |
 //! | `restored` | how counters continue after a restore |
 //! | `files` | the rows of stored files |
-//! | `views`, `backlog` | the reading side |
+//! | `views`, `backlog`, `inspect` | the reading side |
 //! | `table`, `shard`, `tables`, `index`, `digest_set` | how the state is kept |
 //! | `prefetch` | what a batch is going to look up, brought into the cache before |
 //! | `paged`, `facts` | tables whose bodies leave memory, and what stays of their records |
@@ -55,6 +55,7 @@ pub(crate) mod facts;
 pub(crate) mod files;
 pub(crate) mod idle;
 pub(crate) mod index;
+pub(crate) mod inspect;
 pub(crate) mod interruptions;
 pub(crate) mod invariants;
 pub(crate) mod journal;

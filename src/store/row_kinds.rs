@@ -107,6 +107,8 @@ row_kinds! {
     RECIPIENTS = ("broadcasts", "botmesh.broadcast-chats/", Owner::Recipients);
     REMINDERS = ("reminders", "botmesh.remind/", Owner::Reminder);
     UNDELIVERED = ("undelivered", "botmesh.undelivered/", Owner::Field);
+    /// When and why a message became a dead letter.
+    DEAD_CAUSES = ("dead_letter_causes", "botmesh.dead-cause/", Owner::Field);
     /// Moves last: a provider may infer from its rows that a move is complete.
     PROVIDER_ROWS = ("provider", "botmesh.kept:", Owner::Provider);
 

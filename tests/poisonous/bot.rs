@@ -7,6 +7,7 @@
 //! `pulse` records each of its polls in the file `PULSES` (see `support::pulses`), and is answered `done`.
 
 mod payments;
+mod troubled;
 
 use std::fs::File;
 use std::io::Write as _;
@@ -69,7 +70,7 @@ async fn show(ctx: &mut Ctx) -> Result {
 }
 
 fn flows(bot: BotBuilder) -> BotBuilder {
-    let bot = payments::flows(bot).on("pulse", pulse);
+    let bot = troubled::flows(payments::flows(bot)).on("pulse", pulse);
     demo::flows(bot.on("poison", poison).on("slow", slow).on("cast", cast).command("show", show))
 }
 

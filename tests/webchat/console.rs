@@ -1,21 +1,12 @@
-//! The console in a real browser: a node is killed from it, and it shows that.
+//! The console in a real browser. `tests/operator/console.rs` tests its routes.
 
-use std::collections::HashMap;
 use std::process::Command;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::extract::{Query, State};
-use axum::http::StatusCode;
-use axum::response::Html;
-use axum::routing::get;
-use axum::{Json, Router};
 use fantoccini::actions::{InputSource, KeyAction, KeyActions};
 use fantoccini::key::Key;
 use fantoccini::{Client, Locator};
-use parking_lot::Mutex;
-use serde_json::{Value, json};
-use tokio::net::TcpListener;
+use serde_json::json;
 
 use super::{Driver, PATIENCE};
 use support::bot_api::{BotApi, TOKEN};
@@ -38,24 +29,48 @@ async fn shows(page: &Client, element: &str, wanted: &str) -> String {
 }
 
 /// The one-time link to the first node's console.
-fn link(cluster: &Cluster) -> String {
+fn link(cluster: &Cluster, flags: &[&str]) -> String {
     let asked = Command::new(env!("CARGO_BIN_EXE_botmesh"))
         .args(["console", "--cluster", &cluster.nodes[0].cluster.to_string(), "--secret-file"])
         .arg(cluster.root().join("secret"))
+        .args(flags)
         .output()
         .unwrap();
     String::from_utf8(asked.stdout).unwrap().trim().to_owned()
 }
 
+/// Clicks in one step, because the page may replace an element at any time.
+async fn click(page: &Client, element: &str) {
+    let script = "const it = document.querySelector(arguments[0]); it?.click(); return it != null;";
+    assert_eq!(page.execute(script, vec![element.into()]).await.unwrap(), true, "no {element}");
+}
+
+async fn count(page: &Client, elements: &str) -> usize {
+    page.find_all(Locator::Css(elements)).await.unwrap().len()
+}
+
+/// Saves screenshots at desktop and phone width, and checks that nothing is cut off on the phone.
+async fn check_layout(page: &Client, name: &str) {
+    for (width, height, suffix) in [(390, 1_500, "-phone"), (1_240, 1_100, "")] {
+        page.set_window_size(width, height).await.unwrap();
+        let fits = "return [...document.querySelectorAll('main button, main td, input')]\
+                    .every((it) => it.getBoundingClientRect().right <= innerWidth)\
+                    && document.documentElement.scrollWidth <= innerWidth;";
+        assert_eq!(page.execute(fits, vec![]).await.unwrap(), true, "{name} at {width} px");
+        let path = format!("{}/{name}{suffix}.png", env!("CARGO_TARGET_TMPDIR"));
+        std::fs::write(path, page.screenshot().await.unwrap()).unwrap();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn l2_the_console_shows_a_group_and_kills_a_node_on_demand() {
-    let test = "l2_the_console_shows_a_group_and_kills_a_node_on_demand";
+async fn l2_cn7_the_console_explains_a_chat_and_kills_a_node_on_demand() {
+    let test = "l2_cn7_the_console_explains_a_chat_and_kills_a_node_on_demand";
     let Some(driver) = Driver::start(test).await else { return };
-    let mut options = Options::nodes(3).lease("2s").program(example("poisonous"));
+    let mut options = Options::nodes(3).lease("60s").program(example("poisonous"));
     // As `up` starts them; here the test starts a node again.
     options.args.push("--under-up".to_owned());
     let mut cluster = Cluster::start_prepared(&options, Arena::enter().await, |_| {}).await;
-    let link = link(&cluster);
+    let link = link(&cluster, &[]);
     let page = driver.browser().await;
     page.goto(&link).await.unwrap();
     let nodes = shows(&page, "#nodes", "n3").await;
@@ -86,23 +101,63 @@ async fn l2_the_console_shows_a_group_and_kills_a_node_on_demand() {
         demo.post(0, &format!("m{n}"), "busy", "slow").await;
     }
     shows(&page, "#chats", "demo:busy").await;
-    shows(&page, "#work", "messages/s in the last minute").await;
-    // The screenshot in the README.
-    page.set_window_size(1_240, 760).await.unwrap();
-    let picture = page.screenshot().await.unwrap();
-    std::fs::write(concat!(env!("CARGO_TARGET_TMPDIR"), "/console.png"), picture).unwrap();
-    let kill = page.find(Locator::Css("button[aria-label='Kill n3']")).await.unwrap();
-    kill.click().await.unwrap();
+    demo.post(1, "m4", "ann", "/lookup private words").await;
+    demo.post(2, "m5", "bob", "/divide private words").await;
+    demo.post(2, "m6", "<i>eve</i> & 100%", "/book").await;
+    shows(&page, "#problems", "the CRM has no entry").await;
+    shows(&page, "#dead", "division by zero").await;
+    shows(&page, "#messages-chart", "30 min").await;
+    // `console.png` is the screenshot in the documentation.
+    check_layout(&page, "console").await;
+
+    let query = page.find(Locator::Css("#query")).await.unwrap();
+    query.send_keys(&format!("<I>eve{}", Key::Enter)).await.unwrap();
+    shows(&page, "#progress", "1 chat matches").await;
+    click(&page, "#results a").await;
+    shows(&page, "#diagnosis", "flow booking is waiting for the user").await;
+    page.refresh().await.unwrap();
+    shows(&page, "#timers", "departure").await;
+    shows(&page, "#calls", "reserve").await;
+    check_layout(&page, "console-chat").await;
+    assert!(!shows(&page, "body", "").await.contains("private"));
+    assert_eq!(count(&page, "main i").await, 0);
+
+    // The page polls as soon as its tab becomes visible, but not if it becomes hidden.
+    let polls = "const done = arguments[0], original = fetch;
+        const setHidden = (value) => {
+            Object.defineProperty(document, 'hidden', { value, configurable: true });
+            document.dispatchEvent(new Event('visibilitychange'));
+        };
+        window.fetch = (path, options) => {
+            if (path === '/console/overview') done(document.hidden);
+            return original(path, options);
+        };
+        setHidden(true);
+        setTimeout(() => setHidden(false), 500);";
+    assert_eq!(page.execute_async(polls, vec![]).await.unwrap(), false);
+
+    click(&page, "h1 a").await;
+    shows(&page, "#nodes", "Kill").await;
+    click(&page, "button[aria-label=\"Kill n2\"]").await;
+    shows(&page, "#question", "Kill the process of n2?").await;
+    page.find(Locator::Css("#cancel")).await.unwrap().click().await.unwrap();
+    click(&page, "button[aria-label=\"Kill n3\"]").await;
+    shows(&page, "#question", "Kill the process of n3?").await;
+    page.find(Locator::Css("#proceed")).await.unwrap().click().await.unwrap();
     cluster.nodes[2].wait_ended(PATIENCE).await;
     shows(&page, "#events", "n3 is unreachable").await;
-    shows(&page, "#nodes", "unreachable").await;
+    shows(&page, "#problems", "n3 is unreachable").await;
     shows(&page, "#state", "tolerates 0 more failures").await;
-    cluster.restart(2).await;
-    shows(&page, "#events", "n3 is up").await;
-    // On a phone the page is no wider than the screen.
-    page.set_window_size(390, 800).await.unwrap();
-    let fits = "return document.documentElement.scrollWidth <= window.innerWidth;";
-    assert_eq!(page.execute(fits, vec![]).await.unwrap(), true);
+    assert!(cluster.nodes[1].ended().is_none(), "that kill was canceled");
+
+    page.goto(&self::link(&cluster, &["--read-only"])).await.unwrap();
+    shows(&page, "#dead", "division by zero").await;
+    assert_eq!(count(&page, "#overview-view button, #read-only[hidden]").await, 0);
+
+    // Without its node, the page marks what it shows as old.
+    cluster.nodes[0].kill();
+    shows(&page, "#state", "this node is unreachable").await;
+    assert_eq!(count(&page, "body.stale").await, 1);
     page.close().await.unwrap();
 }
 
@@ -137,7 +192,7 @@ async fn l2_dead_letters_are_dropped_and_sent_again_by_keyboard() {
     options.env.push(("BOTMESH_CONFIG".to_owned(), file.display().to_string()));
     let cluster = Cluster::start(options).await;
     let page = driver.browser().await;
-    page.goto(&link(&cluster)).await.unwrap();
+    page.goto(&link(&cluster, &[])).await.unwrap();
     let refuse = async |chat| {
         api.fail_next(400, "Bad Request: chat not found", json!({}));
         api.says(chat, "hi");
@@ -148,6 +203,14 @@ async fn l2_dead_letters_are_dropped_and_sent_again_by_keyboard() {
     // The table changes under the focus.
     refuse(8).await;
     press(&page, Key::Enter).await;
+    shows(&page, "#question", "Discard this reply in telegram:7?").await;
+    press(&page, Key::Tab).await;
+    press(&page, Key::Enter).await;
+    let until = Instant::now() + PATIENCE;
+    while shows(&page, "#dead", "").await.contains("telegram:7") {
+        assert!(Instant::now() < until, "the reply was not discarded");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
     tab_to(&page, "Retry", "telegram:8").await;
     press(&page, Key::Enter).await;
     shows(&page, "#dead", "No dead letters").await;
@@ -157,83 +220,5 @@ async fn l2_dead_letters_are_dropped_and_sent_again_by_keyboard() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert_eq!(api.sent_to(7), [""; 0]);
-    page.close().await.unwrap();
-}
-
-/// A node that reaches no other, as the test has it.
-#[derive(Default)]
-struct Alone {
-    fails: bool,
-    /// Number, time and text of each event.
-    events: Vec<(u64, u64, &'static str)>,
-}
-
-type Node = Arc<Mutex<Alone>>;
-
-async fn status(State(node): State<Node>) -> (StatusCode, Json<Value>) {
-    if node.lock().fails {
-        let answer = json!({ "message": "out of order" });
-        return (StatusCode::SERVICE_UNAVAILABLE, Json(answer));
-    }
-    let own = json!({
-        "id": 1, "name": "n1", "role": "follower", "address": "here", "reachable": true,
-    });
-    let status = json!({
-        "name": "n1", "cluster_id": "g", "term": 3, "leader": null, "committed": 7, "applied": 7,
-        "nodes": [own], "sessions": [], "leads": [],
-    });
-    (StatusCode::OK, Json(status))
-}
-
-async fn state(State(node): State<Node>, Query(asked): Query<HashMap<String, u64>>) -> Json<Value> {
-    let mut events = node.lock().events.clone();
-    events.retain(|(number, ..)| *number > asked["after"]);
-    let events: Vec<Value> = events
-        .into_iter()
-        .map(|(number, at_ms, what)| json!({ "number": number, "at_ms": at_ms, "what": what }))
-        .collect();
-    Json(json!({ "events": events, "chats": [], "activity": [], "can_kill": false }))
-}
-
-/// What the page lists, the newest first.
-async fn listed(page: &Client) -> Vec<String> {
-    let script = "return [...document.querySelectorAll('#events li')].map((item) => \
-                  item.childNodes[1].textContent);";
-    serde_json::from_value(page.execute(script, vec![]).await.unwrap()).unwrap()
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn l2_the_console_shows_a_node_without_its_group_and_no_event_twice() {
-    let test = "l2_the_console_shows_a_node_without_its_group_and_no_event_twice";
-    let Some(driver) = Driver::start(test).await else { return };
-    let node = Node::default();
-    node.lock().events = vec![(1, 1_000, "one"), (2, 2_000, "two")];
-    let app = Router::new()
-        .route("/console", get(Html(include_str!("../../src/http/console/page.html"))))
-        .route("/cluster/status", get(status))
-        .route("/console/state", get(state))
-        // Only a majority could answer.
-        .route("/bot/dead", get(std::future::pending::<&'static str>))
-        .with_state(node.clone());
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}/console", listener.local_addr().unwrap());
-    tokio::spawn(async move { axum::serve(listener, app).await });
-    let page = driver.browser().await;
-    page.goto(&url).await.unwrap();
-    shows(&page, "#state", "no leader").await;
-    shows(&page, "#events", "two").await;
-
-    // After a failure it goes on where it was.
-    node.lock().fails = true;
-    shows(&page, "#state", "out of order").await;
-    node.lock().events.push((3, 3_000, "three"));
-    node.lock().fails = false;
-    shows(&page, "#events", "three").await;
-    assert_eq!(listed(&page).await, ["three", "two", "one"]);
-
-    // A node that was started again counts from one.
-    node.lock().events = vec![(1, 4_000, "four"), (2, 5_000, "five"), (3, 6_000, "six")];
-    shows(&page, "#events", "six").await;
-    assert_eq!(listed(&page).await, ["six", "five", "four", "three", "two", "one"]);
     page.close().await.unwrap();
 }

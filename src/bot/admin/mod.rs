@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `chat_status` | how a chat stands, for operators |
 //! | `handoff` | starts and ends a human handoff |
+//! | `replica_report` | what only this replica knows, for the console |
 //! | `signal` | sends a signal to a conversation |
 //! | `undelivered` | lists, resends and deletes undelivered replies |
 
 pub(crate) mod chat_status;
 mod handoff;
+pub(crate) mod replica_report;
 pub(crate) mod signal;
 mod undelivered;
 

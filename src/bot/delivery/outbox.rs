@@ -29,7 +29,7 @@ use super::unsent::{self, Page};
 use crate::bot::error::{ReplyError, RuntimeError};
 use crate::bot::events::Event;
 use crate::bot::options::OnUnknown;
-use crate::bot::services::backlog::{LATE, TrackedRoom};
+use crate::bot::services::backlog::{Hold, LATE, TrackedRoom};
 use crate::bot::services::gate::{Blocked, Place};
 use crate::bot::services::send_state::{RoomTask, Sender};
 use crate::bot::services::{Phase, Services};
@@ -324,8 +324,14 @@ async fn send(
     let (participant, text, content) = ContentBody::decode(&entry.body).into_parts();
     let _permit = match place.enter(services, provider, chat, &content) {
         Ok(permit) => permit,
-        Err(Blocked::Queued) => return Sent::Queued,
-        Err(Blocked::Closed(wait)) => return Sent::Later(wait),
+        Err(Blocked::Queued) => {
+            backlog.held(chat, Hold::Queued);
+            return Sent::Queued;
+        }
+        Err(Blocked::Closed(wait)) => {
+            backlog.held(chat, Hold::Rejected);
+            return Sent::Later(wait);
+        }
     };
     // Asked at every act: a session that was given up sends nothing more, also where there is
     // another.
@@ -345,6 +351,7 @@ async fn send(
         loop {
             services.clock.sleep_until(services.clock.now() + LATE).await;
             backlog.failed(began, "the platform has not responded yet", &delivery);
+            backlog.held(chat, Hold::Failing);
             backlog.warn_if_late(services.clock.now(), Duration::ZERO);
         }
     };
@@ -362,6 +369,7 @@ async fn send(
     };
     if let Err(error) = &sent {
         backlog.failed(began, &error.to_string(), &delivery);
+        backlog.held(chat, Hold::after(error));
     }
     let key = || delivery.chat.to_string();
     match sent {

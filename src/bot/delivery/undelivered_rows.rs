@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::tags::digest;
+use crate::bot::recent_failures::without_quotes;
 use crate::content::Content;
 use crate::store::row_kinds::UNDELIVERED;
 use crate::store::{RowKey, Store, StoreError, Table};
@@ -31,6 +32,11 @@ pub struct Undelivered {
 }
 
 impl Undelivered {
+    /// Returns the start of the error, without its quotations of the reply.
+    pub(crate) fn reason(&self) -> String {
+        without_quotes(&self.why, &self.content.text)
+    }
+
     pub(super) fn row(&self) -> RowKey {
         UNDELIVERED.row(format_args!("{:016}/{}", self.at_ms, digest(&self.id)))
     }

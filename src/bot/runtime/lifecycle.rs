@@ -18,6 +18,7 @@ use crate::bot::options::ProviderSession;
 use crate::bot::outreach;
 use crate::bot::schedule::{Scheduled, scheduler};
 use crate::bot::services::Phase;
+use crate::bot::services::dead_causes;
 use crate::bot::services::send_state::Sender;
 use crate::bot::turn::failure_notice::tell_of_failure;
 use crate::bot::turn::runtime::Runtime;
@@ -98,6 +99,7 @@ impl Lifecycle {
             runtime.tasks.spawn(admission::watching(runtime.services.clone()));
             runtime.tasks.spawn(outreach::watch(runtime.services.clone()));
             runtime.tasks.spawn(turn_loop::journaled(runtime.clone()));
+            runtime.tasks.spawn(dead_causes::prune_periodically(runtime.services.clone()));
             runtime.coordinator.renew_by(runtime.pulse.clone());
         }
         runtime.tasks.spawn(tend_files(runtime.clone()));
@@ -257,6 +259,8 @@ fn on_coordinator_event(runtime: &Arc<Runtime>, event: CoordinatorEvent) {
         CoordinatorEvent::OutboxReady { chat } => Sender::ready(&runtime.services, chat),
         CoordinatorEvent::DeadLettered { chat, ticket, id } => {
             tell_of_failure(runtime, &chat, ticket, &id);
+            let (services, key) = (runtime.services.clone(), chat.clone());
+            runtime.tasks.spawn(async move { dead_causes::record(&services, key, ticket).await });
             runtime.events.emit(Event::DeadLetter { key: chat, ticket, id });
         }
     }

@@ -72,7 +72,9 @@ async fn run_once(runtime: &Runtime, provider: &Arc<dyn Provider>, link: &Link) 
             "another connection to the same account replaced this one".to_owned(),
         ),
         Ok(Closed::Unlinked) => {
-            (Closed::Unlinked, "the account was unlinked; link it again".to_owned())
+            let why = "the token was revoked or the account was unlinked; set a new token or \
+                       link the account again";
+            (Closed::Unlinked, why.to_owned())
         }
         Ok(Closed::Refused(why)) => {
             (Closed::Refused(why), format!("the platform rejected the connection: {why}"))

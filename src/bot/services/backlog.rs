@@ -10,10 +10,13 @@ use std::time::Duration;
 
 use foldhash::HashMap;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
+use crate::bot::recent_failures::without_quotes;
 use crate::clock::BootInstant;
-use crate::provider::Delivery;
+use crate::provider::{Delivery, SendError};
 use crate::store::OutboxEntry;
+use crate::types::ChatKey;
 
 /// How long a reply may fail, or a send may go unanswered, without a warning.
 pub(crate) const LATE: Duration = Duration::from_secs(10);
@@ -39,6 +42,44 @@ pub struct ReplyBacklog {
     pub oldest: Duration,
 }
 
+/// Why a room's first reply has not been sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Hold {
+    /// The reply is queued to stay within a rate limit.
+    Queued,
+    /// The platform has responded with a rate limit.
+    RateLimited,
+    /// The platform rejects the account.
+    Rejected,
+    /// The send has failed in another way.
+    #[serde(other)]
+    Failing,
+}
+
+impl Hold {
+    pub(crate) fn after(error: &SendError) -> Self {
+        match error {
+            SendError::RateLimited { .. } => Self::RateLimited,
+            SendError::Misconfigured { .. } => Self::Rejected,
+            _ => Self::Failing,
+        }
+    }
+}
+
+/// The rooms of one provider whose replies are held for the same kind of reason.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct HeldReplies {
+    pub(crate) provider: String,
+    pub(crate) hold: Hold,
+    pub(crate) rooms: u64,
+    /// The room that has waited longest, and how long.
+    pub(crate) room: String,
+    pub(crate) waited_ms: u64,
+    /// The error of one of the rooms.
+    pub(crate) reason: Option<String>,
+}
+
 #[derive(Default)]
 pub(crate) struct Backlog(Mutex<State>);
 
@@ -52,6 +93,8 @@ struct State {
 
 struct Room {
     provider: String,
+    /// The room's key, and why its first reply is held.
+    hold: Option<(String, Hold)>,
     /// The number of each unsent reply, and when it was first read.
     unsent: VecDeque<(u64, BootInstant)>,
     /// Since when the first of them has been failing, and the latest reason.
@@ -61,7 +104,12 @@ struct Room {
 impl Backlog {
     /// Tracks one room until the result is dropped.
     pub(crate) fn track(&self, provider: &str) -> TrackedRoom<'_> {
-        let room = Room { provider: provider.to_owned(), unsent: VecDeque::new(), failure: None };
+        let room = Room {
+            provider: provider.to_owned(),
+            unsent: VecDeque::new(),
+            failure: None,
+            hold: None,
+        };
         let mut state = self.0.lock();
         state.next_key += 1;
         let key = state.next_key;
@@ -86,6 +134,34 @@ impl Backlog {
         }
         totals.into_values().collect()
     }
+
+    /// Returns why replies are held, in all rooms or in `only` one.
+    pub(crate) fn held(&self, only: Option<&str>, now: BootInstant) -> Vec<HeldReplies> {
+        let (state, mut groups) = (self.0.lock(), BTreeMap::new());
+        for room in state.rooms.values() {
+            let Some((key, hold)) = &room.hold else { continue };
+            if only.is_some_and(|only| only != key) {
+                continue;
+            }
+            let group = groups.entry((&room.provider, *hold)).or_insert_with(|| HeldReplies {
+                provider: room.provider.clone(),
+                hold: *hold,
+                rooms: 0,
+                room: key.clone(),
+                waited_ms: 0,
+                reason: None,
+            });
+            group.rooms += 1;
+            let waited = room.unsent.front().map(|(_, since)| now - *since).unwrap_or_default();
+            if waited.as_millis() as u64 > group.waited_ms {
+                (group.room, group.waited_ms) = (key.clone(), waited.as_millis() as u64);
+            }
+            if group.reason.is_none() {
+                group.reason = room.failure.as_ref().map(|(_, reason)| reason.clone());
+            }
+        }
+        groups.into_values().collect()
+    }
 }
 
 /// One room's part of the [`Backlog`].
@@ -104,7 +180,7 @@ impl TrackedRoom<'_> {
         self.update(|room| {
             let first = entries.first().map(|entry| entry.number);
             if room.unsent.front().map(|(number, _)| *number) != first {
-                room.failure = None;
+                (room.failure, room.hold) = (None, None);
             }
             room.unsent.retain(|(number, _)| first.is_some_and(|first| *number >= first));
             let known = room.unsent.back().map(|(number, _)| *number);
@@ -117,7 +193,7 @@ impl TrackedRoom<'_> {
     pub(crate) fn sent(&self) {
         self.update(|room| {
             room.unsent.pop_front();
-            room.failure = None;
+            (room.failure, room.hold) = (None, None);
         });
     }
 
@@ -127,6 +203,15 @@ impl TrackedRoom<'_> {
         self.update(|room| {
             let since = room.failure.as_ref().map_or(began, |(since, _)| *since);
             room.failure = Some((since, reason));
+        });
+    }
+
+    /// Records why the first reply is held. A retry that is merely queued retains the reason for which it failed.
+    pub(crate) fn held(&self, chat: &ChatKey, hold: Hold) {
+        self.update(|room| {
+            if hold != Hold::Queued || room.hold.is_none() {
+                room.hold = Some((chat.room(), hold));
+            }
         });
     }
 
@@ -170,6 +255,8 @@ fn redacted(reason: &str, delivery: &Delivery) -> String {
     let reason = private
         .filter(|text| text.len() >= REDACT_BYTES_MIN)
         .fold(reason.to_owned(), |reason, text| reason.replace(text, "[redacted]"));
+    let is_long = delivery.text.len() >= REDACT_BYTES_MIN;
+    let reason = if is_long { without_quotes(&reason, &delivery.text) } else { reason };
     let printable = reason.chars().map(|c| if c.is_control() { ' ' } else { c });
     printable.take(REASON_CHARS_MAX).collect()
 }

@@ -10,12 +10,14 @@
 //! | `seen` | message ids that a bot without durability remembers |
 //! | `send_state` | which chats are being sent to, and how far |
 //! | `backlog` | counts unsent replies, and warns about failing ones |
+//! | `dead_causes` | stores the time and error of dead letters |
 //! | `gate` | applies the platform's rate limits, and lets urgent messages go first |
 //! | `outgoing` | the hooks for outgoing messages |
 //! | `retry_delay` | stores the delay that a failed attempt requested |
 //! | `recent` | recent sends, to which a late failure report can refer |
 
 pub(crate) mod backlog;
+pub(crate) mod dead_causes;
 pub(crate) mod drain;
 pub(crate) mod gate;
 mod hand_on;
@@ -134,6 +136,8 @@ pub(crate) struct Services {
     /// Conversations that wait in this process's memory.
     pub(crate) chats: LiveChats,
     pub(crate) intake: Intake,
+    /// Wakes the task that deletes the causes of resolved dead letters.
+    pub(crate) prune_causes: tokio::sync::Notify,
     /// Shows that journaled turns are taken: without it their session is not renewed.
     pub(crate) pulse: Pulse,
     pub(crate) sender: Sender,
@@ -269,6 +273,9 @@ impl Services {
 
     /// Notes whether a provider is connected.
     pub(crate) fn connected(&self, provider: &str, connected: bool) {
+        if connected {
+            self.events.failures.provider_connected(provider);
+        }
         self.connected
             .send_if_modified(|all| all.insert(provider.to_owned(), connected) != Some(connected));
     }

@@ -19,7 +19,7 @@ use crate::bot::delivery::send::back_off;
 use crate::bot::error::{EnterError, RetryAfter, RuntimeError};
 use crate::bot::services::live_chats::{Held, Live, LiveRow};
 use crate::bot::services::send_state::Sender;
-use crate::bot::services::{Phase, retry_delay};
+use crate::bot::services::{Phase, dead_causes, retry_delay};
 use crate::coordinator::error::LostReason;
 use crate::provider::room;
 use crate::store::{CommitError, Expect, Op, Outgoing};
@@ -94,13 +94,14 @@ impl TurnRun {
             End::Stopped(live) => self.commit(After::Same(live), held).await,
             End::Lost(reason) => self.lost(reason),
             End::Failed(error) if is_given_up => {
-                self.runtime.events.error(Some(self.chat()), error);
+                self.scope.report_failure(error);
                 // Nothing of the attempt counts.
                 drop((
                     self.scope.take_said(),
                     self.scope.take_writes(),
                     self.scope.take_remembered(),
                 ));
+                self.record_dead_cause().await;
                 // The dead letter's event tells the user.
                 if self.runtime.coordinator.give_up_message(self.scope.turn()).await {
                     return;
@@ -114,7 +115,7 @@ impl TurnRun {
             }
             End::Failed(error) => self.failed(error).await,
             End::FailedForGood(error) => {
-                self.runtime.events.error(Some(self.chat()), error);
+                self.scope.report_failure(error);
                 self.commit(After::Over, held).await;
             }
         }
@@ -394,7 +395,7 @@ impl TurnRun {
             }
             source => {
                 let error = RuntimeError::Commit { chat: self.chat(), source };
-                self.runtime.events.error(Some(self.chat()), error);
+                self.scope.report_failure(error);
             }
         }
     }
@@ -410,7 +411,7 @@ impl TurnRun {
         // A defect is no outage: waiting does not mend it.
         let is_defect = matches!(error, RuntimeError::Panicked { .. });
         let delay = RetryAfter::requested_by(&error, self.runtime.clock.wall_ms());
-        self.runtime.events.error(Some(self.chat()), error);
+        self.scope.report_failure(error);
         if self.scope.journaled().is_none() {
             // It does not come again, and what it said was said.
             let said = self.scope.take_said();
@@ -418,7 +419,7 @@ impl TurnRun {
         }
         let known = self.runtime.coordinator.interruptions(self.scope.turn());
         if known.is_some_and(|known| known.left <= 1) {
-            return; // It was the last one.
+            return self.record_dead_cause().await; // It was the last one.
         }
         let unstored = match delay {
             Some(delay) => Box::pin(self.store_delay(delay)).await.err(),
@@ -429,7 +430,7 @@ impl TurnRun {
             _ if is_defect => PAUSES[0],
             Some(wait) => *wait,
             // By default it was the last one. Where a group allows more, they come at this pace.
-            None if at == PAUSES.len() => return,
+            None if at == PAUSES.len() => return self.record_dead_cause().await,
             None => PAUSES[PAUSES.len() - 1],
         };
         // What fails in some chats must not keep others from being heard.
@@ -445,6 +446,10 @@ impl TurnRun {
             // Another replica need not wait.
             () = self.runtime.reached(Phase::Closing) => {}
         }
+    }
+
+    async fn record_dead_cause(&self) {
+        Box::pin(dead_causes::record(&self.runtime, self.chat(), self.scope.turn().ticket())).await;
     }
 
     /// Stores the delay for the next attempt. If that fails, returns the delay, which this attempt then waits for.

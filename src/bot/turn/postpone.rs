@@ -135,7 +135,7 @@ impl TurnRun {
                     _ => String::new(),
                 };
                 if outage.take_report(cause, now) {
-                    self.runtime.events.error(Some(self.chat()), error.clone());
+                    self.scope.report_failure(error.clone());
                 }
                 Box::pin(self.return_message(Some(outage))).await
             }
@@ -150,12 +150,12 @@ impl TurnRun {
         match self.count_crash().await {
             Ok(crashes) if is_alone && crashes >= CRASHES_MAX => Postponing::GivenUp,
             Ok(_) => {
-                self.runtime.events.error(Some(self.chat()), error.clone());
+                self.scope.report_failure(error.clone());
                 self.return_message(None).await
             }
             // An attempt is used instead, so the message cannot be retried indefinitely.
             Err(error) => {
-                self.runtime.events.error(Some(self.chat()), error);
+                self.scope.report_failure(error);
                 Postponing::No
             }
         }

@@ -226,8 +226,7 @@ impl Scope {
     pub(crate) fn tell_blocked(&self) {
         self.tell_lost(LostReason::Settled);
         let chat = self.chat().to_string();
-        let error = RuntimeError::Blocked { chat: chat.clone(), settle: self.step_timeout() };
-        self.services.events.error(Some(chat), error);
+        self.report_failure(RuntimeError::Blocked { chat, settle: self.step_timeout() });
     }
 
     /// Tells once that the turn is lost.

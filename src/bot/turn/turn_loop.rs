@@ -18,6 +18,7 @@ use crate::bot::delivery::gathered::Journaled;
 use crate::bot::delivery::record::KIND_POST;
 use crate::bot::delivery::spans;
 use crate::bot::error::RuntimeError;
+use crate::bot::recent_failures::FailedAttempt;
 use crate::bot::services::{Phase, retry_delay};
 use crate::coordinator::{Interruptions, JournaledTurn, Ticket, Turn};
 use crate::store::{Consistency, JournalRecord};
@@ -95,7 +96,8 @@ async fn journaled_turn(
         Err(error) => {
             let why = error.to_string();
             let error = RuntimeError::Message { chat: record.chat.clone(), id: record.id, why };
-            runtime.events.error(Some(record.chat), error);
+            let during = FailedAttempt { ticket: Some(turn.ticket()), number: attempt, text: None };
+            runtime.events.error_during(Some(record.chat), error, during);
             // Dropping the turn returns the record; after its last attempt it is a dead letter.
         }
     }
@@ -166,7 +168,9 @@ fn retry(runtime: Arc<Runtime>, journaled: JournaledTurn, mut rerun: Rerun) {
         if left == 0 {
             // Dropping the turn returns the message, which makes it a dead letter.
             let error = RuntimeError::Interrupted { chat: chat.clone(), id, times };
-            return runtime.events.error(Some(chat), error);
+            let (ticket, number) = (Some(turn.ticket()), record.attempts);
+            let during = FailedAttempt { ticket, number, text: None };
+            return runtime.events.error_during(Some(chat), error, during);
         }
         match times {
             _ if rerun.outage.is_some() => {}

@@ -1,215 +1,103 @@
-//! The console: a web page on the cluster listener that shows the cluster's current state.
+//! The console: a web page on the cluster listener that shows the cluster's problems and the state of any chat.
 //!
 //! | request | response |
 //! |---|---|
 //! | `GET /console` | the static page, which contains no data |
 //! | `GET /console?code=CODE` | a session cookie and a redirect to the page |
-//! | `GET /console/state?after=N` | events after number N, the busiest chats and the last hour's activity |
+//! | `GET /console/overview` | the problems, nodes, activity and events of the cluster |
+//! | `GET /console/search?q=TEXT[&after=NEXT]` | the chats whose key contains the text or has this hash |
+//! | `GET /console/chat?key=KEY` | a chat's state and a diagnosis |
+//! | `GET /console/reminders?key=KEY[&after=NEXT]` | a chat's reminders |
+//! | `GET /console/node[?key=KEY]` | what only this node knows; the other nodes request it |
+//! | `GET /console/state?after=N` | this node's events after number N, the busiest chats and this node's activity |
 //! | `POST /console/kill` `{node_id}` | kills a node's process; available only under `botmesh up`, which restarts it |
 //!
-//! The page also reads the cluster status and the dead letters. It never shows message content.
+//! The console is most needed when the cluster is unhealthy, so these routes read the node's own copy of the state
+//! and need no quorum. They never return message texts.
 
+pub(super) mod access;
+pub(super) mod assets;
+mod chat;
+mod diagnosis;
+mod events;
+mod overview;
 pub(crate) mod pass;
+mod problems;
+mod reports;
+mod search;
+mod state;
+mod stored;
 
-use std::collections::VecDeque;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
-use axum::extract::{RawQuery, Request, State};
-use axum::http::header::{
-    AUTHORIZATION, CACHE_CONTROL, CONTENT_SECURITY_POLICY, COOKIE, LOCATION, SET_COOKIE,
-    X_CONTENT_TYPE_OPTIONS,
-};
-use axum::http::{Method, StatusCode};
-use axum::response::{Html, IntoResponse, Response};
+use axum::extract::{RawQuery, State};
+use axum::http::StatusCode;
+use axum::http::header::{CACHE_CONTROL, LOCATION, SET_COOKIE};
+use axum::middleware::map_response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::operate::{Operated, OperatedBot, Problem};
-use crate::bot::{Bot, Event};
-use crate::group::look;
-use crate::provider::webhook::form_pairs;
-use crate::raft::{Node, Secret};
-use crate::task;
+use super::operate::Problem;
+use crate::bot::Bot;
+use crate::raft::Secret;
+use pass::Access;
+pub use state::Console;
+pub(crate) use state::Describer;
+use state::Params;
 
-const PAGE: &str = include_str!("page.html");
-/// Where it is.
-pub(super) const PAGE_PATH: &str = "/console";
-/// What the page may read and change, besides what is open.
-const READS: [&str; 3] = ["/cluster/status", "/bot/dead", "/console/state"];
-const CHANGES: [&str; 3] = ["/bot/dead", "/cluster/yield-leader", "/console/kill"];
-/// A header that no other site can make a browser send.
-const OWN: &str = "x-botmesh-console";
-/// Events that are remembered.
-const EVENTS_MAX: usize = 200;
-/// Chats that are shown.
-const CHATS_MAX: usize = 12;
 /// How long another node may take to be told that it is to end.
 const KILL_WITHIN: Duration = Duration::from_secs(2);
 
-/// Something that happened, for people.
-#[derive(Clone, Debug, Serialize)]
-struct Happened {
-    number: u64,
-    at_ms: u64,
-    what: String,
-    chat: Option<String>,
-}
-
-/// The state behind the console's routes. Cheap to clone.
-#[derive(Clone, Debug)]
-pub struct Console {
-    secret: Secret,
-    node: Node,
-    operated: Operated,
-    used: Arc<pass::Used>,
-    happened: Arc<Mutex<VecDeque<Happened>>>,
-    may_kill: bool,
-}
-
 impl Console {
-    /// Creates the console for `node`. `may_kill` lets the console kill node processes. Set it only
-    /// if a supervisor restarts them.
-    pub fn new(node: Node, operated: Operated, secret: Secret, may_kill: bool) -> Self {
-        let (used, happened) = (Arc::new(pass::Used::new(&node.inner.options.dir)), Arc::default());
-        Self { secret, node, operated, used, happened, may_kill }
-    }
-
     /// Returns the router for `/console` and its subpaths.
     pub fn router(&self) -> Router {
         Router::new()
-            .route("/console", get(page))
-            .route("/console/state", get(state))
+            .route(assets::PAGE_PATH, get(page))
+            .route("/console/overview", get(overview::show))
+            .route("/console/search", get(search::chats))
+            .route("/console/chat", get(chat::show))
+            .route("/console/reminders", get(search::reminders))
+            .route(reports::PATH, get(reports::show))
+            .route("/console/state", get(overview::show_local))
             .route("/console/kill", post(kill))
             .with_state(self.clone())
+            .merge(assets::router())
+            .layer(map_response(async |response: Response| {
+                ([(CACHE_CONTROL, "no-store")], response)
+            }))
     }
 
     /// Records the bot's events for display until the bot stops.
     pub fn follow(&self, bot: &Bot) {
-        let (mut events, happened) = (bot.events(), self.happened.clone());
-        task::spawn(async move {
-            let mut number = 0;
-            while let Some(event) = events.next().await {
-                let Some((what, chat)) = in_words(&event) else { continue };
-                number += 1;
-                let at_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                let at_ms = u64::try_from(at_ms.as_millis()).unwrap_or(u64::MAX);
-                let mut happened = happened.lock();
-                if happened.len() == EVENTS_MAX {
-                    happened.pop_front();
-                }
-                happened.push_back(Happened {
-                    number,
-                    at_ms,
-                    what: crate::types::excerpt(what),
-                    chat,
-                });
-            }
-        });
+        self.events.follow(bot);
     }
 }
 
-/// What an event is to whoever runs the bot; nothing where that is of no interest.
-fn in_words(event: &Event) -> Option<(String, Option<String>)> {
-    let of = |key: &String| Some(key.clone());
-    Some(match event {
-        Event::Handover { key, name, outcome } => {
-            (format!("conversation {name} moved to another replica: {outcome:?}"), of(key))
-        }
-        Event::LeaseLost { key, reason } => (format!("lease lost: {reason:?}"), of(key)),
-        Event::SendUnknown { key, .. } => {
-            ("the delivery status of a reply is unknown".to_owned(), of(key))
-        }
-        Event::Undelivered { key, why, .. } => {
-            (format!("a reply was dead-lettered: {why}"), of(key))
-        }
-        Event::DeadLetter { key, ticket, .. } => {
-            (format!("message {ticket} was dead-lettered"), of(key))
-        }
-        Event::JobGivenUp { id, .. } => (format!("this run of job {id} was abandoned"), None),
-        Event::Error { key, error } => (format!("error: {error}"), key.clone()),
-        _ => return None,
-    })
-}
-
-/// Whether a request comes from the page, and asks for what that may.
-pub(super) fn admits(secret: &Secret, request: &Request) -> bool {
-    let cookies = request.headers().get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-    let now = SystemTime::now();
-    is_its(request) && cookies.into_iter().any(|cookies| pass::is_known(secret, cookies, now))
-}
-
-/// Whether a request is one that the page makes, or for the page itself.
-pub(super) fn is_its(request: &Request) -> bool {
-    let path = request.uri().path();
-    let may = match *request.method() {
-        Method::GET => path == PAGE_PATH || READS.contains(&path),
-        Method::POST => CHANGES.contains(&path) && request.headers().contains_key(OWN),
-        _ => false,
-    };
-    // It has a cookie, and never the secret.
-    may && !request.headers().contains_key(AUTHORIZATION)
-}
-
 /// The link that opens the console of the node at this address.
-pub(crate) fn link(address: &str, secret: &Secret) -> String {
-    format!("http://{address}/console?code={}", pass::code(secret, SystemTime::now()))
+pub(crate) fn link(address: &str, secret: &Secret, access: Access) -> String {
+    format!("http://{address}/console?code={}", pass::code(secret, access, SystemTime::now()))
 }
 
 async fn page(State(console): State<Console>, RawQuery(query): RawQuery) -> Response {
-    let asked = form_pairs(query.as_deref().unwrap_or_default());
     let now = SystemTime::now();
     let (used, secret) = (console.used.clone(), console.secret.clone());
-    if let Some((_, code)) = asked.into_iter().find(|(name, _)| name == "code")
-        && tokio::task::spawn_blocking(move || used.take(&secret, &code, now))
-            .await
-            .unwrap_or(false)
+    if let Some(code) = Params::parse(query).get("code").map(str::to_owned)
+        && let Ok(Some(access)) =
+            tokio::task::spawn_blocking(move || used.take(&secret, &code, now)).await
     {
         let cookie = format!(
             "{}={}; Path=/; HttpOnly; SameSite=Strict; Max-Age={}",
             pass::COOKIE,
-            pass::session(&console.secret, now),
+            pass::session(&console.secret, access, now),
             pass::SESSION.as_secs()
         );
-        let headers = [(SET_COOKIE, cookie), (LOCATION, "/console".to_owned())];
+        let headers = [(SET_COOKIE, cookie), (LOCATION, assets::PAGE_PATH.to_owned())];
         return (StatusCode::SEE_OTHER, headers).into_response();
     }
-    let policy = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
-                  img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; \
-                  frame-ancestors 'none'";
-    let headers = [
-        (CONTENT_SECURITY_POLICY, policy),
-        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (CACHE_CONTROL, "no-cache"),
-    ];
-    (headers, Html(PAGE)).into_response()
-}
-
-async fn state(
-    State(console): State<Console>,
-    RawQuery(query): RawQuery,
-) -> Result<Json<Value>, Problem> {
-    let asked = form_pairs(query.as_deref().unwrap_or_default());
-    let after = asked.iter().find(|(name, _)| name == "after");
-    let after: u64 = after.and_then(|(_, number)| number.parse().ok()).unwrap_or_default();
-    let OperatedBot { bot, group, prefix } = console.operated.bot()?;
-    let chats = look(&**group, |machine| machine.busiest_turns(prefix, CHATS_MAX));
-    let chats = chats.into_iter().map(
-        |(chat, holder, waiting)| json!({ "chat": chat, "holder": holder, "waiting": waiting }),
-    );
-    let happened: Vec<Happened> = {
-        let happened = console.happened.lock();
-        happened.iter().filter(|one| one.number > after).cloned().collect()
-    };
-    Ok(Json(json!({
-        "events": happened,
-        "chats": chats.collect::<Vec<_>>(),
-        "activity": bot.activity(),
-        "can_kill": console.may_kill,
-    })))
+    assets::page()
 }
 
 #[derive(Deserialize)]

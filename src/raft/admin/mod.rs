@@ -4,6 +4,7 @@ pub(crate) mod api;
 pub(crate) mod death_report;
 pub(crate) mod describe;
 pub(crate) mod messages;
+pub(crate) mod query;
 pub(crate) mod report;
 pub(crate) mod status;
 pub(crate) mod upgrade;

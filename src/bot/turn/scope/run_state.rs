@@ -12,6 +12,7 @@ use crate::bot::chat_state::{StagedState, StateHost};
 use crate::bot::error::RuntimeError;
 use crate::bot::overrides::BotOverrides;
 use crate::bot::people::history;
+use crate::bot::recent_failures::FailedAttempt;
 use crate::coordinator::error::LostReason;
 use crate::store::row_kinds::CHAT_STATE;
 use crate::store::{Expect, Op, RowKey};
@@ -104,8 +105,13 @@ impl Scope {
         }
         let is_default = self.run.step_timeout.lock().is_none();
         let (chat, attempt, limit) = (self.chat().to_string(), self.attempt(), self.step_timeout());
-        let error =
-            RuntimeError::TimedOut { chat: chat.clone(), place, attempt, limit, is_default };
-        self.services.events.error(Some(chat), error);
+        self.report_failure(RuntimeError::TimedOut { chat, place, attempt, limit, is_default });
+    }
+
+    /// Reports the error that ends this attempt.
+    pub(crate) fn report_failure(&self, error: RuntimeError) {
+        let text = Some(self.message().text.as_str());
+        let attempt = FailedAttempt { ticket: self.journaled(), number: self.attempt(), text };
+        self.services.events.error_during(Some(self.chat().to_string()), error, attempt);
     }
 }

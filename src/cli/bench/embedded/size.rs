@@ -36,8 +36,9 @@ const IN_FLIGHT: u32 = 4;
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Chats whose replies are read again, spread evenly over all.
 const SAMPLE: u32 = 10_000;
-/// What an open console asks for, once a second.
-const CONSOLE: [&str; 3] = ["/cluster/status", "/console/state?after=0", "/bot/dead"];
+/// The request of an open console, and the seconds between two of them.
+const CONSOLE: [&str; 1] = ["/console/overview"];
+const CONSOLE_INTERVAL_S: u32 = 5;
 
 const GREETING: &str = "Hello! What would you like to eat today?";
 
@@ -153,8 +154,8 @@ async fn idle(
             .ok_or("cannot measure idle CPU time because no other node is running")?,
     );
     let (began, before) = (Instant::now(), process::time_us(pid)?);
-    for _ in 0..seconds {
-        for path in paths {
+    for second in 0..seconds {
+        for path in paths.iter().filter(|_| second % CONSOLE_INTERVAL_S == 0) {
             client.get(path).await?;
         }
         sleep(Duration::from_secs(1)).await;
