@@ -69,6 +69,8 @@ async fn l2_cn7_the_console_explains_a_chat_and_kills_a_node_on_demand() {
     let mut options = Options::nodes(3).lease("60s").program(example("poisonous"));
     // As `up` starts them; here the test starts a node again.
     options.args.push("--under-up".to_owned());
+    // Printing the backtrace of a handler's panic blocks a node for seconds.
+    options.env.push(("RUST_BACKTRACE".to_owned(), "0".to_owned()));
     let mut cluster = Cluster::start_prepared(&options, Arena::enter().await, |_| {}).await;
     let link = link(&cluster, &[]);
     let page = driver.browser().await;

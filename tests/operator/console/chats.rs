@@ -1,6 +1,7 @@
 //! Chats, dead letters and nodes as the console shows them.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use axum::routing::get as route;
 use axum::{Json, Router};
@@ -14,7 +15,7 @@ use sha2::{Digest, Sha256};
 use support::cluster::{Arena, Cluster, Options, example};
 use support::demo::Demo;
 
-use super::{assert_contains, diagnosis, encoded, get, printed, problem, wait_for};
+use super::{PATIENCE, assert_contains, diagnosis, encoded, get, printed, problem, wait_for};
 
 fn sha256(text: &str) -> String {
     Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
@@ -46,7 +47,12 @@ async fn add_chats(cluster: &Cluster, count: usize) {
             let row = RowKey::new(Table::Chat, format!("bulk:user-{number}"));
             Op::Put { row, value: b"1".to_vec(), expect: Expect::Any, ttl_ms: None }
         });
-        store.commit(Authority::Nobody, puts.collect()).await.unwrap();
+        let (puts, deadline) = (puts.collect::<Vec<_>>(), Instant::now() + PATIENCE);
+        // A busy machine can stall the node, and these writes are idempotent.
+        while let Err(error) = store.commit(Authority::Nobody, puts.clone()).await {
+            assert!(Instant::now() < deadline, "{error}");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
     }
 }
 
@@ -97,7 +103,9 @@ async fn wait_for_states(cluster: &Cluster, node: usize, states: [&str; 3]) -> V
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cn3_cn4_causes_and_the_console_outlast_the_loss_of_nodes() {
-    let options = Options::nodes(3).lease("60s").program(example("poisonous"));
+    let mut options = Options::nodes(3).lease("60s").program(example("poisonous"));
+    // Printing the backtrace of a handler's panic blocks a node for seconds.
+    options.env.push(("RUST_BACKTRACE".to_owned(), "0".to_owned()));
     let mut cluster = Cluster::start_prepared(&options, Arena::enter().await, |cluster| {
         cluster.nodes[0].name = "n10".to_owned();
         cluster.nodes[2].env.push(("BOTMESH_WITNESS".to_owned(), "true".to_owned()));
@@ -115,6 +123,12 @@ async fn cn3_cn4_causes_and_the_console_outlast_the_loss_of_nodes() {
     demo.post(0, "m1", "ann", "/divide private words").await;
     demo.post(1, "m2", "bob", "private text").await;
     let cause = ["panicked: division by zero in [redacted]"];
+    // If the last attempt is interrupted, the cause is stored after the dead letter.
+    let has_cause =
+        |page: &Value| page["dead_letters"].to_string().contains(cause[0]).then_some(());
+    for node in 0..3 {
+        wait_for(&cluster, node, "/console/chat?key=demo:ann", has_cause).await;
+    }
     assert_contains(&problem(&cluster, 1, "dead_letter").await, &cause);
     assert_contains(&diagnosis(&cluster, 2, "demo:ann", "dead_letter").await.0, &cause);
     // The witness has handled none of the five attempts and one message.
