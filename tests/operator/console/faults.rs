@@ -19,11 +19,13 @@ async fn cn1_faults_of_handlers_and_platforms_are_explained_on_another_node() {
     let file = dir.path().join("botmesh.toml");
     let provider = format!("[providers.telegram]\ntoken = {TOKEN:?}\nbase_url = {:?}\n", api.url);
     std::fs::write(&file, provider).unwrap();
-    let options = Options::nodes(2).lease("60s").program(example("poisonous"));
-    // The witness handles nothing, so it has to get every fact from the other node.
+    let options = Options::nodes(3).lease("60s").program(example("poisonous"));
+    // A witness handles nothing, so it has to get every fact from the first node.
     let cluster = Cluster::start_prepared(&options, Arena::enter().await, |cluster| {
         cluster.nodes[0].env.push(("BOTMESH_CONFIG".to_owned(), file.display().to_string()));
-        cluster.nodes[1].env.push(("BOTMESH_WITNESS".to_owned(), "true".to_owned()));
+        for node in &mut cluster.nodes[1..] {
+            node.env.push(("BOTMESH_WITNESS".to_owned(), "true".to_owned()));
+        }
     })
     .await;
     wait_until_healthy(&cluster, 1).await;
