@@ -26,11 +26,15 @@ fn client() -> reqwest::Client {
     reqwest::Client::builder().no_proxy().timeout(PATIENCE).build().unwrap()
 }
 
-/// Returns the rules with shorter waits. The alerts with a 15-minute window can fire on an overloaded test machine,
-/// so their window shrinks too.
+/// Returns the rules with shorter waits. Some alerts with a long window can fire on an overloaded test machine, so
+/// those windows shrink too.
 fn fast_rules() -> String {
     let rules = Regex::new(r"(?m)^( +(for|interval)): \w+$").unwrap().replace_all(RULES, "$1: 1s");
-    rules.replace(" > 15\n", " > 1\n").replace(" > 30\n", " > 1\n").replace("[15m]", "[10s]")
+    rules
+        .replace(" > 15\n", " > 1\n")
+        .replace(" > 30\n", " > 1\n")
+        .replace("[15m]", "[10s]")
+        .replace("[1h]", "[10s]")
 }
 
 struct Prometheus {
@@ -138,6 +142,9 @@ async fn start_cluster(root: &Path, apis: [&BotApi; 2], disk: Option<&SmallDisk>
     let env = vec![("BOTMESH_CONFIG".to_owned(), file.display().to_string())];
     let options = Options { env, ..Options::nodes(3) };
     let prepare = |cluster: &mut Cluster| {
+        let backups = cluster.root().join("backups");
+        fs::create_dir(&backups).unwrap();
+        cluster.nodes[0].env.push(("BOTMESH_BACKUP_DIR".to_owned(), backups.display().to_string()));
         if let Some(disk) = disk {
             cluster.nodes[2].dir = disk.at.join("n3");
             let _ = fs::remove_dir_all(&cluster.nodes[2].dir);
@@ -160,9 +167,7 @@ async fn check_queries(prometheus: &Prometheus) {
     let known = known["data"].as_array().unwrap();
     let name = Regex::new(r"botmesh_\w+").unwrap();
     let used = name.find_iter(RULES).chain(name.find_iter(DASHBOARD)).map(|name| name.as_str());
-    let unknown = used.filter(|name| !known.contains(&json!(name)));
-    let unknown: BTreeSet<_> =
-        unknown.filter(|name| !name.contains("backup") && !name.contains("upgrade")).collect();
+    let unknown: BTreeSet<_> = used.filter(|name| !known.contains(&json!(name))).collect();
     assert!(unknown.is_empty(), "no node has {unknown:?}");
 }
 
@@ -186,6 +191,7 @@ async fn mt7_prometheus_is_quiet_on_a_healthy_cluster_and_detects_real_faults() 
     prometheus.until("sum(botmesh_replies_sent_total) >= 5").await;
     prometheus.until(r#"sum(botmesh_public_http_responses_total{status="200"}) >= 3"#).await;
     prometheus.until("sum(botmesh_messages_pending) == 0").await;
+    prometheus.until("botmesh_backup_last_success_timestamp_seconds > 0").await;
     prometheus.until("absent(ALERTS)").await;
     check_queries(&prometheus).await;
 
