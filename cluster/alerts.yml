@@ -14,8 +14,8 @@ groups:
         annotations:
           summary: "The platform rejects the credentials of {{ $labels.provider }}"
           description: >-
-            The token was probably revoked or has expired. The console shows the platform's error with the unsent
-            replies and in the events. Set a new token on every node, and restart the nodes one by one.
+            The token was probably revoked or has expired. Problems in the console gives the details.
+            Set a new token on every node, and restart the nodes one by one.
           runbook: docs/operate/alerts.md#botmeshplatformunauthorized
 
       - alert: BotmeshProviderDisconnected
@@ -26,8 +26,7 @@ groups:
         annotations:
           summary: "No node is connected to {{ $labels.provider }}"
           description: >-
-            The bot receives no messages from this platform. The console shows which replica leads the provider. That
-            replica's log gives the reason.
+            The bot receives no messages from this platform. Problems in the console gives the reason.
           runbook: docs/operate/alerts.md#botmeshproviderdisconnected
 
       # Short rate limits are normal, so this alert also requires a late reply.

@@ -32,7 +32,7 @@ async fn divide(ctx: &mut Ctx) -> Result {
 
 async fn charge(ctx: &mut Ctx) -> Result {
     let call = ctx.once("charge-card", async |_| std::future::pending::<Result<()>>().await);
-    Ok(call.await?)
+    call.await
 }
 
 pub(crate) fn flows(bot: BotBuilder) -> BotBuilder {
