@@ -408,8 +408,7 @@ async fn d5_a_heartbeat_acknowledges_what_is_stored_and_nothing_else() {
 
 #[tokio::test]
 async fn p1_td11_what_discord_refuses_is_told_apart_and_not_asked_for_in_a_loop() {
-    for (code, wanted) in [(4_014, "MESSAGE_CONTENT"), (4_013, "intents"), (4_004, "link it again")]
-    {
+    for (code, wanted) in [(4_014, "MESSAGE_CONTENT"), (4_013, "intents"), (4_004, "a new token")] {
         let clock = ManualClock::new();
         let (hub, api) = (MemoryHub::with_clock(clock.clone()), DiscordApi::start().await);
         for _ in 0..8 {

@@ -390,7 +390,7 @@ async fn p5_me9_a_mailbox_is_read_by_an_access_token_and_a_refused_one_is_not_tr
     let server = server.login_with("shop@b.example", || async { Ok("t0ken".to_owned()) });
     let a = start(&MemoryHub::new(), reading(server), echo).await;
     let told = errors(a.bot.events());
-    until("it is told", || told.lock().iter().any(|why| why.contains("link it again"))).await;
+    until("it is told", || told.lock().iter().any(|why| why.contains("set a new token"))).await;
     assert_eq!(*logins.lock(), 1, "an account is locked by being asked again");
 }
 

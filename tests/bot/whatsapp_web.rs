@@ -409,7 +409,7 @@ async fn d4_an_unlinked_device_stays_down_says_so_and_keeps_its_keys_until_told(
     api.unlinks();
     let said = next_event(&mut events, |event| match event {
         Event::Error { error, .. } => {
-            Some(error.to_string()).filter(|said| said.contains("link it again"))
+            Some(error.to_string()).filter(|said| said.contains("link the account again"))
         }
         _ => None,
     });
