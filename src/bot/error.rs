@@ -18,6 +18,7 @@ use crate::store::{CommitError, StoreError};
 pub use no_retry::NoRetry;
 pub use retry_after::RetryAfter;
 pub use runtime::RuntimeError;
+pub(crate) use runtime::during_call;
 pub(crate) use service::ServiceFailure;
 pub use service::{ServiceCrashed, ServiceDown};
 pub use signal::SignalError;

@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::error::RuntimeError;
+use super::error::{RuntimeError, during_call};
 use crate::types::{TicketId, excerpt};
 
 const FAILURES_MAX: usize = 2_048;
@@ -96,17 +96,25 @@ pub(crate) fn describe(error: &RuntimeError, text: Option<&str>) -> String {
         Some(text) => format!("{what}: {}", without_quotes(&detail.to_string(), text)),
         None => what,
     };
+    // A route's description, such as `any message`, is not a name.
+    let named = |place: &str| match place.strip_prefix("handler ") {
+        Some(route) => format!("the handler for {route}"),
+        None => place.to_owned(),
+    };
     excerpt(match error {
         RuntimeError::Handler { route, source, .. } => {
-            with(format!("handler {route} failed"), source)
+            with(format!("the handler for {route} failed"), source)
         }
         RuntimeError::Step { flow, step, source, .. } => {
             with(format!("step {step} of flow {flow} failed"), source)
         }
-        RuntimeError::Panicked { place, what, .. } => with(format!("{place} panicked"), what),
+        RuntimeError::Panicked { place, what, .. } => {
+            with(format!("{} panicked", named(place)), what)
+        }
         RuntimeError::Enter { source, .. } => with("failed to enter a flow".to_owned(), source),
-        RuntimeError::TimedOut { place, limit, .. } => {
-            format!("{place} exceeded the step timeout of {limit:?}")
+        RuntimeError::TimedOut { place, limit, call, .. } => {
+            let during = during_call(call.as_deref());
+            format!("{} exceeded the step timeout of {limit:?}{during}", named(place))
         }
         RuntimeError::Interrupted { times, .. } => {
             format!("{times} processes exited while handling the message")

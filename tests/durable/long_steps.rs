@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use botmesh::bot::{
-    Bot, BotBuilder, BoxError, Convo, Coordination, Ctx, Event, Flow, FlowId, Job, OnUnknown, Pass,
-    Result, RetryAfter, Route,
+    Bot, BotBuilder, BoxError, Convo, Coordination, Ctx, Event, Flow, FlowId, Job, NoRetry,
+    OnUnknown, Pass, Result, RetryAfter, Route,
 };
 use botmesh::clock::{Clock, ManualClock};
+use botmesh::store::{Consistency, RowKey, Store, Table};
 use botmesh::testing::{
     CoordinatorOptions, MemoryCoordinator, MemoryHub, ScriptedProvider, SimCluster,
 };
@@ -108,6 +109,50 @@ async fn dl1_a_route_overrides_the_step_timeout() {
     assert_eq!(rig.errors_with(&["/short", "timeout of 5s", "Route::step_timeout"]), 1);
     assert_eq!(rig.errors_with(&["any message", "timeout of 10s", "--step-timeout"]), 1);
     assert_eq!(rig.errors_with(&[]), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn dl1_a_timeout_names_the_recorded_call_of_its_own_chat() {
+    let rig = Rig::new(ScriptedProvider::new("x"));
+    let hang = std::future::pending::<Result>;
+    let flow = Flow::new(FLOW, async move |_: At, c: &mut Convo<()>| {
+        c.once("reserve", async |_| hang().await).await?;
+        c.end()
+    });
+    let bot = Bot::builder()
+        .flow(flow.persistent())
+        .command("book", async |ctx| Ok(ctx.enter(FLOW, ()).await?))
+        .command("pay", async move |ctx| ctx.once("charge", async |_| hang().await).await)
+        .command("wait", async move |_| hang().await);
+    let (_bot, provider) = rig.start(bot).await;
+    for name in ["book", "pay", "wait"] {
+        provider.user(name).says(&format!("/{name}")).await;
+    }
+    rig.pass(11).await;
+    assert_eq!(rig.errors_with(&["x:book", "10s during the recorded call \"reserve\";"]), 1);
+    assert_eq!(rig.errors_with(&["x:pay", "10s during the recorded call \"charge\";"]), 1);
+    assert_eq!(rig.errors_with(&["x:wait", "timeout of 10s;"]), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn cn4_the_cause_of_a_dead_letter_is_deleted_only_after_the_dead_letter() {
+    let rig = Rig::new(ScriptedProvider::new("x"));
+    let bot = Bot::builder().on(Route::Any, async |_| Err(NoRetry::new("broken").into()));
+    let (_bot, provider) = rig.start(bot).await;
+    for name in ["ann", "bob"] {
+        provider.user(name).says("hello").await;
+    }
+    rig.pass(1).await;
+    let store = rig.hub.store(MemoryHub::default_prefix());
+    let letters = store.dead_letters().await.unwrap();
+    let has_cause = async |letter: usize| {
+        let row = RowKey::new(Table::Kv, format!("botmesh.dead-cause/{}", letters[letter].ticket));
+        store.read(&row, Consistency::Linearizable).await.unwrap().is_some()
+    };
+    assert!(has_cause(0).await && has_cause(1).await);
+    assert!(store.settle_dead_letter(letters[0].ticket, false).await.unwrap());
+    rig.pass(125).await;
+    assert!(!has_cause(0).await && has_cause(1).await);
 }
 
 #[tokio::test(start_paused = true)]

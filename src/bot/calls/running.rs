@@ -62,6 +62,12 @@ impl RunningCalls {
         Started { calls: self, key, since, is_stream, outcome: CallOutcome::Canceled }
     }
 
+    /// Returns the name of a chat's oldest running call.
+    pub(crate) fn oldest_of(&self, chat: &ChatKey) -> Option<String> {
+        let (chat, state) = (Some(chat.to_string()), self.state.lock());
+        state.calls.values().find(|(_, call)| call.chat == chat).map(|(_, call)| call.name.clone())
+    }
+
     /// Returns the running calls, oldest first.
     pub(crate) fn list(&self) -> Vec<RunningCall> {
         let state = self.state.lock();

@@ -32,11 +32,19 @@ fn outcome(source: &SharedError) -> &'static str {
 fn raise_timeout(is_default: bool) -> &'static str {
     match is_default {
         true => {
-            "raise the step_timeout setting (--step-timeout), or override it with \
-             Route::step_timeout or Flow::step_timeout"
+            "raise the step_timeout setting (--step-timeout), or override it for the route or flow \
+             (in Rust, with Route::step_timeout or Flow::step_timeout)"
         }
-        false => "raise the limit that is set with Route::step_timeout or Flow::step_timeout",
+        false => {
+            "raise the step timeout of the route or flow (in Rust, Route::step_timeout or \
+             Flow::step_timeout)"
+        }
     }
+}
+
+/// Returns the end of a sentence about a timeout, which names the call that was running.
+pub(crate) fn during_call(call: Option<&str>) -> String {
+    call.map(|name| format!(" during the recorded call {name:?}")).unwrap_or_default()
 }
 
 /// An error reported by [`Event::Error`](crate::bot::Event::Error). None of these errors stops the
@@ -95,7 +103,8 @@ pub enum RuntimeError {
     /// durability, the message is retried.
     #[error(
         "{place} was canceled for {chat} (attempt {attempt}) because it exceeded the step timeout \
-         of {limit:?}; {}; {AGAIN}",
+         of {limit:?}{}; {}; {AGAIN}",
+        during_call(.call.as_deref()),
         raise_timeout(*.is_default)
     )]
     #[non_exhaustive]
@@ -110,6 +119,8 @@ pub enum RuntimeError {
         limit: Duration,
         /// Whether the limit is the bot's step timeout rather than a route's or flow's.
         is_default: bool,
+        /// The name of the recorded call that was running, if any.
+        call: Option<String>,
     },
     /// A journaled message could not be decoded.
     #[error("failed to decode message {id} in {chat}: {why}; it will be dead-lettered")]

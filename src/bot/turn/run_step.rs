@@ -145,6 +145,7 @@ pub(crate) async fn drive<T>(
             () = runtime.clock.sleep_until(times_out_at.min(flush_at)) => {
                 let now = runtime.clock.now();
                 if now >= scope.step_started_at() + scope.step_timeout() {
+                    scope.note_timeout();
                     break Driven::Aborted(LostReason::Settled);
                 }
                 if now >= flush_at {

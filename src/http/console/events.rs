@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::bot::recent_failures::{describe, wall_ms};
-use crate::bot::{Bot, Event};
+use crate::bot::{Bot, Event, HandoverOutcome};
+use crate::coordinator::error::LostReason;
 use crate::task;
 use crate::types::excerpt;
 
@@ -57,14 +58,27 @@ fn in_words(event: &Event) -> Option<(String, Option<String>)> {
     let of = |key: &String| Some(key.clone());
     Some(match event {
         Event::Handover { key, name, outcome } => {
-            (format!("conversation {name} moved to another replica: {outcome:?}"), of(key))
+            let outcome = match outcome {
+                HandoverOutcome::Continued => "continued",
+                HandoverOutcome::Restarted => "ran its current step again",
+                HandoverOutcome::Reentered(_) => "started again",
+                HandoverOutcome::Dropped(_) | HandoverOutcome::Handled(_) => "ended",
+                HandoverOutcome::Notified(_) => "ended with a notice to the user",
+            };
+            (format!("conversation {name} moved to this replica and {outcome}"), of(key))
         }
         Event::LeaseLost { key, reason } => {
+            let why = match reason {
+                LostReason::Expired => "the replica's session expired",
+                LostReason::Superseded => "another replica took over",
+                LostReason::SteppedDown => "the replica released it",
+                LostReason::Settled => "the step timeout was exceeded",
+            };
             let leases = ["session", "provider:", "job:", "broadcast:"];
             if leases.iter().any(|name| key.starts_with(name)) {
-                (format!("lease {key} lost: {reason:?}"), None)
+                (format!("the lease {key} ended because {why}"), None)
             } else {
-                (format!("lease lost: {reason:?}"), of(key))
+                (format!("the turn ended because {why}"), of(key))
             }
         }
         Event::SendUnknown { key, .. } => {

@@ -16,13 +16,15 @@ use crate::bot::recent_failures::FailedAttempt;
 use crate::coordinator::error::LostReason;
 use crate::store::row_kinds::CHAT_STATE;
 use crate::store::{Expect, Op, RowKey};
-use crate::types::Message;
+use crate::types::{Message, excerpt};
 
 #[derive(Default)]
 pub(super) struct RunState {
     attempt: u32,
     /// The step timeout of the running route or flow, if it has one.
     step_timeout: Mutex<Option<Duration>>,
+    /// The recorded call that was running when the step timeout expired.
+    timed_out_call: OnceLock<String>,
     after_hooks: OnceLock<Arc<Message>>,
     overrides: OnceLock<Box<BotOverrides>>,
     staged: StagedState,
@@ -97,6 +99,13 @@ impl Scope {
         *self.run.step_timeout.lock() = timeout;
     }
 
+    /// Remembers the running call for [`Scope::report_timeout`]. Call this before dropping the run, which ends the call.
+    pub(crate) fn note_timeout(&self) {
+        if let Some(name) = self.services.running_calls.oldest_of(self.chat()) {
+            self.run.timed_out_call.get_or_init(|| excerpt(name));
+        }
+    }
+
     /// Reports a run that was aborted by its time limit, and ignores all other reasons.
     pub(crate) fn report_timeout(&self, reason: LostReason, place: String) {
         // A step that blocked its thread has lost its turn, and is reported as `Blocked`.
@@ -105,7 +114,9 @@ impl Scope {
         }
         let is_default = self.run.step_timeout.lock().is_none();
         let (chat, attempt, limit) = (self.chat().to_string(), self.attempt(), self.step_timeout());
-        self.report_failure(RuntimeError::TimedOut { chat, place, attempt, limit, is_default });
+        let call = self.run.timed_out_call.get().cloned();
+        let error = RuntimeError::TimedOut { chat, place, attempt, limit, is_default, call };
+        self.report_failure(error);
     }
 
     /// Reports the error that ends this attempt.
