@@ -103,7 +103,10 @@ fn summarize(args: &VerifyArgs, contents: &Contents) -> String {
         ("last write", time.unwrap_or_else(|| "never".to_owned())),
         ("protocol version", version.to_string()),
         ("members", members.join(", ")),
-        ("namespaces", namespaces.join(", ")),
+        (
+            "namespaces",
+            if namespaces.is_empty() { "none".to_owned() } else { namespaces.join(", ") },
+        ),
         ("rows", rows.to_string()),
         ("queued messages", queued.to_string()),
         ("dead letters", dead.to_string()),

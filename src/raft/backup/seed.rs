@@ -50,7 +50,16 @@ pub(super) async fn seed(
     let node_id: NodeId = last.index + 1;
     let (path, name, address) = (root.to_owned(), name.to_owned(), address.to_owned());
     let opened = blocking(move || -> Result<_, OpenError> {
+        let before = machine.level();
         machine.continue_above(counter_floor(&machine));
+        let after = machine.level();
+        if after > before {
+            tracing::warn!(
+                "the new cluster uses protocol version {after} instead of {before}, so version \
+                 0.1.0 cannot open it; to be able to roll back, use that version's binary on the \
+                 backup or on the old data instead"
+            );
+        }
         file_records::extend_expiring(&mut machine);
         let dir = DataDir::open(&path, "restore")?;
         let nonce = dir.boot().join_nonce.as_u128();

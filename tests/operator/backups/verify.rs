@@ -88,3 +88,11 @@ fn bk1_a_backup_of_an_earlier_release_is_verified() {
     let exit = Exit::of(&mut botmesh(&dir, &["backup", "verify", "bd37f2d.backup", "--json"]));
     assert_eq!((exit.code, &exit.json()["files"]), (0, &json!(1)), "{exit:?}");
 }
+
+#[test]
+fn fn4_restore_warns_that_the_previous_release_cannot_open_its_result() {
+    let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/released/bd37f2d.backup");
+    let dir = tempfile::tempdir().unwrap();
+    let exit = Exit::of(&mut botmesh(dir.path(), &["restore", backup, "--force", "--dir", "new"]));
+    assert!(exit.code == 0 && exit.stderr.contains("protocol version 9 instead of 8"), "{exit:?}");
+}
