@@ -12,6 +12,7 @@ use super::secret;
 use crate::config::Settings;
 use crate::http::console::link;
 use crate::http::console::pass::{Access, token};
+use crate::types::ChatAccess;
 
 const TOKEN_LIFETIME_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 
@@ -32,6 +33,13 @@ pub(crate) struct ConsoleArgs {
 pub(crate) fn credential(settings: &Settings, args: &ConsoleArgs) -> Result<String, Failure> {
     let lifetime = args.read_only_token.as_deref().map(parse_lifetime).transpose()?;
     let secret = secret::read(&secret::path(settings))?;
+    if (args.read_only || lifetime.is_some()) && settings.webchat == ChatAccess::Open {
+        tracing::warn!(
+            "this credential reveals chat ids, and with `webchat = \"open\"` anyone who knows an id \
+             can use that chat on the public listener; set `webchat` to `signed` or `off` on the \
+             nodes before you share the credential"
+        );
+    }
     let Some(lifetime) = lifetime else {
         let access = if args.read_only { Access::ReadOnly } else { Access::Full };
         return Ok(link(&settings.cluster.dialled_here().to_string(), &secret, access));

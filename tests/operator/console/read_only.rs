@@ -93,6 +93,9 @@ async fn cn5_read_only_credentials_open_only_the_read_only_routes() {
         assert!(Instant::now() < deadline, "the token does not expire");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+    let warning = run(&cluster, 0, &["console", "--read-only"]).stderr;
+    assert_contains(&String::from_utf8_lossy(&warning), &["reveals chat ids"]);
+    assert!(run(&cluster, 0, &["console"]).stderr.is_empty());
     for lifetime in ["0s", "soon", "9999999999y"] {
         let output = run(&cluster, 0, &["console", "--read-only-token", lifetime]);
         assert_eq!(output.status.code(), Some(2), "{output:?}");
