@@ -198,6 +198,21 @@ async fn lg3_steps_posts_and_the_spans_of_a_rust_bot_are_traced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn lg3_no_span_is_lost_at_the_debug_level() {
+    let outside = Outside::start().await;
+    let mut options = options(1, &outside);
+    options.args.push("--log=debug".to_owned());
+    let cluster = Cluster::start(options).await;
+    for number in 0..20 {
+        let id = format!("m{number}");
+        post(&cluster.nodes[0], "demo", (&id, TEXT), None).await;
+        let enqueue = outside.enqueue(&id).await;
+        outside.span("webhook", |span| span.id == enqueue.parent).await;
+        handled(&outside, &enqueue).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn lg6_a_collector_that_hangs_stalls_neither_the_bot_nor_its_shutdown() {
     let outside = Outside::start().await;
     let mut options = options(1, &outside);
