@@ -347,7 +347,10 @@ groups:
           runbook: docs/operate/alerts.md#botmeshdisklow
 
       - alert: BotmeshDataCorrupted
-        expr: increase(botmesh_scrub_faults_total[1d]) > 0 or increase(botmesh_files_damaged_total[1d]) > 0
+        expr: |
+          increase(botmesh_scrub_faults_total[1d]) > 0 or increase(botmesh_files_damaged_total[1d]) > 0
+            or botmesh_scrub_faults_total > 0 unless last_over_time(botmesh_scrub_faults_total[1d] offset 1d)
+            or botmesh_files_damaged_total > 0 unless last_over_time(botmesh_files_damaged_total[1d] offset 1d)
         labels:
           severity: warning
         annotations:
@@ -382,11 +385,13 @@ groups:
   - name: botmesh-maintenance
     interval: 10s
     rules:
-      # A node that has not read its backup directory reports no timestamp, which counts as no backup.
+      # A node that has not read its backup directory reports no timestamp, which counts as no backup. So does a
+      # timestamp in the future.
       - alert: BotmeshBackupOverdue
         expr: |
-          time() - max by (job) (botmesh_backup_last_success_timestamp_seconds or 0 * botmesh_backup_interval_seconds)
-            > 2 * min by (job) (botmesh_backup_interval_seconds)
+          time() - max by (job) (
+            botmesh_backup_last_success_timestamp_seconds < time() + 300 or 0 * botmesh_backup_interval_seconds
+          ) > 2 * min by (job) (botmesh_backup_interval_seconds)
         for: 10m
         labels:
           severity: critical
@@ -397,8 +402,11 @@ groups:
             the error.
           runbook: docs/operate/alerts.md#botmeshbackupoverdue
 
+      # increase() alone would miss a failure before the first scrape.
       - alert: BotmeshBackupFailing
-        expr: increase(botmesh_backup_failures_total[1h]) > 0
+        expr: |
+          increase(botmesh_backup_failures_total[1h]) > 0
+            or botmesh_backup_failures_total > 0 unless last_over_time(botmesh_backup_failures_total[1h] offset 1h)
         labels:
           severity: warning
         annotations:

@@ -158,7 +158,12 @@ impl Schedule {
         let newest = |kinds: &[Kind]| {
             entries.iter().rfind(|entry| kinds.contains(&entry.kind)).map(|entry| entry.time)
         };
-        self.record_success(newest(&[Kind::Complete]));
+        // A date in the future would hide that later backups fail.
+        let latest =
+            Timestamp::now().saturating_add(CLOCK_CHECK_INTERVAL).unwrap_or(Timestamp::MAX);
+        let valid =
+            entries.iter().rfind(|entry| entry.kind == Kind::Complete && entry.time < latest);
+        self.record_success(valid.map(|entry| entry.time));
         if let Some(interrupted) = newest(&[Kind::Partial]) {
             self.report_failure(
                 "the node stopped during a scheduled backup; the partial file was deleted, and \

@@ -51,7 +51,7 @@ const HEALTHY: &[(&str, u64, u64, u64)] = &[
 ];
 
 /// A series, the number of nodes on which it changes, and its values from then on. The last value repeats, and one
-/// like `0+15` keeps rising.
+/// like `0+15` keeps rising. After `new`, the series did not exist before.
 type Change = (&'static str, usize, &'static str);
 
 /// The seconds after the start of a fault, the alerts that fire by then without the prefix `Botmesh`, and the fault.
@@ -91,11 +91,15 @@ const CASES: &[(u64, &str, &[Change])] = &[
     (315, "DiskLow", &[("disk_free_bytes", 1, "200")]),
     (15, "DataCorrupted", &[("scrub_faults_total", 1, "1")]),
     (15, "DataCorrupted", &[("files_damaged_total", 1, "1")]),
+    (15, "DataCorrupted", &[("scrub_faults_total", 1, "new 1")]),
+    (15, "DataCorrupted", &[("files_damaged_total", 1, "new 1")]),
     (75, "FilesLost", &[("files_lost", 3, "1")]),
     (315, "FilesMissing", &[("files_missing", 1, "1")]),
     (615, "BackupOverdue", &[(BACKUP, 3, "0")]),
     (615, "BackupOverdue", &[(BACKUP, 3, "stale _")]),
+    (615, "BackupOverdue", &[(BACKUP, 3, "9000000000")]),
     (15, "BackupFailing", &[("backup_failures_total", 1, "1")]),
+    (15, "BackupFailing", &[("backup_failures_total", 1, "new 1")]),
     (86_640, "UpgradePending", &[("upgrade_pending", 3, "1")]),
     // The remaining cases are harmless, and no alert may fire at any time.
     (900, "", &[]),
@@ -140,7 +144,11 @@ fn input_series(after: u64, changes: &[Change]) -> Vec<Value> {
             let healthy = |count: u64| format!("{first}+{}x{count}", rise * step);
             let values = change.map_or(healthy(HEALTHY_SAMPLES + samples), |(.., values)| {
                 let repeated = if values.contains(['+', '_']) { "" } else { "+0" };
-                format!("{} {values}{repeated}x{samples}", healthy(HEALTHY_SAMPLES - 1))
+                let (before, values) = match values.strip_prefix("new ") {
+                    Some(values) => (format!("_x{HEALTHY_SAMPLES}"), values),
+                    None => (healthy(HEALTHY_SAMPLES - 1), *values),
+                };
+                format!("{before} {values}{repeated}x{samples}")
             });
             let name = format!(r#"{prefix}{metric}{{job="botmesh",instance="n{node}",{labels}"#);
             series.push(json!({ "series": name, "values": values }));

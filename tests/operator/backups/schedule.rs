@@ -142,6 +142,17 @@ async fn bk4_the_schedule_continues_across_restarts() {
     until("the oldest backup is replaced", async || !dir.join(&before[0]).exists()).await;
     let after = names_in(dir);
     assert!(after[0] == future && after[1].starts_with(&name("000009")), "{after:?}");
+
+    // That date is never reported.
+    cluster.nodes[0].kill();
+    fs::rename(dir.join(&future), dir.join(name("000010-29990101T000000Z.backup"))).unwrap();
+    restart(&mut cluster, dir, "1d").await;
+    let is_known = async || {
+        let last = metric(&cluster, 0, LAST_SUCCESS).await;
+        assert!(last < Some(started + 86_400), "{last:?}");
+        last.is_some()
+    };
+    until("the metric", is_known).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
