@@ -4,7 +4,7 @@
 //! port, if the operating system reveals it.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use crate::config::HostPort;
@@ -38,6 +38,30 @@ pub(crate) fn bind(what: &str, address: &HostPort) -> Result<TcpListener, Failur
             bound => return bound.map_err(|error| refused(what, address, resolved, &error)),
         }
     }
+}
+
+/// Fails if two of these named listeners need the same port. Resolves no host name.
+pub(crate) fn check_distinct(listeners: &[(&str, &HostPort)]) -> Result<(), Failure> {
+    for (index, (what, address)) in listeners.iter().enumerate() {
+        if let Some((other, _)) = listeners[..index].iter().find(|(_, at)| overlap(at, address)) {
+            return Err(Failure::PortTaken(format!(
+                "{what} {address}: port {} is also the port of the {other}; choose another address",
+                address.port
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether listeners on the two addresses would conflict.
+pub(crate) fn overlap(a: &HostPort, b: &HostPort) -> bool {
+    let is_same_host = match (a.host.parse::<IpAddr>(), b.host.parse::<IpAddr>()) {
+        (Ok(a), Ok(b)) => {
+            a == b || (a.is_ipv4() == b.is_ipv4() && (a.is_unspecified() || b.is_unspecified()))
+        }
+        _ => a.host.eq_ignore_ascii_case(&b.host),
+    };
+    a.port != 0 && a.port == b.port && is_same_host
 }
 
 fn refused(what: &str, address: &HostPort, resolved: SocketAddr, error: &io::Error) -> Failure {

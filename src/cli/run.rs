@@ -155,7 +155,16 @@ pub(super) fn name(settings: &Settings) -> Result<String, Failure> {
     Ok(host)
 }
 
+/// Fails if two of the node's listeners and its handler's command need the same port.
+pub(super) fn check_ports(settings: &Settings, handler: Option<&HostPort>) -> Result<(), Failure> {
+    let mut listeners = Vec::from_iter(handler.map(|address| ("handler", address)));
+    listeners.extend((!settings.witness).then_some(("public listener", &settings.public)));
+    listeners.push(("cluster listener", &settings.cluster));
+    ports::check_distinct(&listeners)
+}
+
 fn bind(settings: &Settings) -> Result<Ports, Failure> {
+    check_ports(settings, None)?;
     // A witness has nobody to serve.
     let nowhere = HostPort { host: "127.0.0.1".to_owned(), port: 0 };
     let public = if settings.witness { &nowhere } else { &settings.public };

@@ -1,6 +1,8 @@
 //! `config check` agrees with `run`, changes nothing and prints no secret.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -65,6 +67,53 @@ fn bk8_check_rejects_what_run_rejects_with_the_same_error() {
         let exit = Exit::of(&mut botmesh(dir.path(), &["config", "check", "--bootstrap", flag]));
         assert_eq!(exit.code, code, "{exit:?}");
     }
+}
+
+#[test]
+fn bk8_check_rejects_shared_ports_missing_interpreters_and_dangling_links() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    for (name, text) in [("gone.py", "#! /no/venv/python -u\n"), ("crlf.sh", "#!/bin/sh\r\n")] {
+        fs::write(dir.join(name), text).unwrap();
+        fs::set_permissions(dir.join(name), Permissions::from_mode(0o755)).unwrap();
+    }
+    symlink("unmounted/data", dir.join("link")).unwrap();
+    let own = "--public=127.0.0.1:8101 --handler-url=http://127.0.0.1:8101";
+    for (flags, code, cause) in [
+        ("--public=127.0.0.1:9101", 3, "also the port of the public listener"),
+        ("--public=0.0.0.0:9101", 3, "also the port of the public listener"),
+        ("--public=127.0.0.2:9101", 0, ""),
+        (&format!("{own} -- true"), 3, "also the port of the handler"),
+        (own, 0, "this node's own listener"),
+        ("-- ./gone.py", 2, r#"interpreter "/no/venv/python" does not exist"#),
+        ("-- ./crlf.sh", 2, r#"interpreter "/bin/sh\r" does not exist"#),
+        ("--dir=link", 4, "checking the data directory"),
+    ] {
+        let mut check = botmesh(dir, &["config", "check", "--bootstrap", "--secret-file=secret"]);
+        let exit = Exit::of(check.args(flags.split(' ')));
+        assert!(exit.code == code && exit.stderr.contains(cause), "{flags}: {exit:?}");
+    }
+}
+
+#[test]
+fn bk8_check_rejects_a_lock_file_that_the_user_cannot_write() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    fs::create_dir(dir.join("data")).unwrap();
+    fs::write(dir.join("data/lock"), "").unwrap();
+    // Another user may have no access to the target directory.
+    let mut copy = Command::new("cp");
+    assert!(copy.arg(env!("CARGO_BIN_EXE_botmesh")).arg(dir).status().unwrap().success());
+    for (name, mode) in [(".", 0o755), ("data", 0o777), ("data/lock", 0o444)] {
+        fs::set_permissions(dir.join(name), Permissions::from_mode(mode)).unwrap();
+    }
+    let mut check = Command::new(dir.join("botmesh"));
+    check.current_dir(dir).args(["config", "check", "--bootstrap", "--dir=data"]);
+    if rustix::process::geteuid().is_root() {
+        check.uid(65_534);
+    }
+    let exit = Exit::of(&mut check);
+    assert!(exit.code == 4 && exit.stderr.contains("opening the lock"), "{exit:?}");
 }
 
 #[test]

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::exposure::Exposure;
 use super::failure::Failure;
 use super::frame::{Entry, Program};
+use super::handler::Handler;
 use super::node_bot::Draft;
 use super::output::say;
 use super::run::{self, Keys};
@@ -59,6 +60,8 @@ async fn validate(
     if let Some(handler) = &program.handler {
         handler.check_command()?;
     }
+    let handler_address = program.handler.as_ref().and_then(Handler::command_address);
+    run::check_ports(&settings, handler_address.as_ref())?;
     descriptors::raise().map_err(|error| Failure::Other(error.to_string()))?;
     let name = run::name(&settings)?;
     let advertise = run::advertised(&settings, settings.cluster.port)?;

@@ -78,7 +78,7 @@ impl Handler {
         }
         let mut settings = HandlerSettings::read(layers)?;
         if is_check && settings.url.is_none() {
-            settings.url = "http://127.0.0.1".parse().ok();
+            settings.url = "http://127.0.0.1:1".parse().ok();
         }
         Self::new(settings, command).map(Some)
     }
@@ -86,6 +86,11 @@ impl Handler {
     /// Fails if the handler has a command whose program cannot be started.
     pub(crate) fn check_command(&self) -> Result<(), Failure> {
         self.command.first().map_or(Ok(()), |program| process::check_executable(program))
+    }
+
+    /// Returns the address at which the handler's command listens, if it has a command.
+    pub(crate) fn command_address(&self) -> Option<HostPort> {
+        (!self.command.is_empty()).then(|| self.address())
     }
 
     /// Creates a handler. A command gets a free port and a random secret, unless the settings specify them.
@@ -144,6 +149,12 @@ impl Handler {
         listener: &HostPort,
         advertised: &str,
     ) -> Result<(), Failure> {
+        if is_loopback_url(&self.url) && ports::overlap(listener, &self.address()) {
+            tracing::warn!(
+                "`handler_url` is the address of this node's own listener, {listener}; set it to \
+                 the address at which the handler listens"
+            );
+        }
         let url = match &self.turn_url {
             Some(url) => with_turn_path(url.clone()),
             None => {

@@ -7,8 +7,9 @@
 //! The command is managed on a dedicated thread, so that it does not depend on the runtime of any subcommand.
 
 use std::convert::Infallible;
-use std::io::{self, Write};
-use std::path::PathBuf;
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
@@ -129,16 +130,33 @@ pub(super) fn check_executable(program: &str) -> Result<(), Failure> {
     } else {
         std::env::split_paths(&path).map(|dir| dir.join(program)).collect()
     };
-    if candidates.iter().any(|file| file.is_file() && access(file, Access::EXEC_OK).is_ok()) {
-        return Ok(());
-    }
-    let error =
-        if candidates.iter().any(|file| file.exists()) { Errno::ACCESS } else { Errno::NOENT };
+    let is_executable = |file: &&PathBuf| file.is_file() && access(*file, Access::EXEC_OK).is_ok();
+    let error = match candidates.iter().find(is_executable) {
+        Some(file) if missing_interpreter(file).is_none() => return Ok(()),
+        None if candidates.iter().any(|file| file.exists()) => Errno::ACCESS,
+        _ => Errno::NOENT,
+    };
     Err(cannot_start(program, &error.into()))
 }
 
+/// Returns the interpreter on a script's `#!` line, if it does not exist. Like the kernel, this treats a carriage
+/// return as part of the name.
+fn missing_interpreter(script: &Path) -> Option<String> {
+    let mut start = Vec::new();
+    File::open(script).ok()?.take(256).read_to_end(&mut start).ok()?;
+    let line = start.strip_prefix(b"#!")?.split(|&byte| byte == b'\n').next()?;
+    let name = str::from_utf8(line).ok()?.split([' ', '\t']).find(|word| !word.is_empty())?;
+    (!Path::new(name).exists()).then(|| name.to_owned())
+}
+
 fn cannot_start(program: &str, error: &io::Error) -> Failure {
+    let script_fix = missing_interpreter(Path::new(program))
+        .filter(|_| program.contains('/'))
+        .map(|name| format!("its interpreter {name:?} does not exist, so correct its `#!` line"));
     let fix = match error.kind() {
+        io::ErrorKind::NotFound if script_fix.is_some() => {
+            script_fix.as_deref().unwrap_or_default()
+        }
         io::ErrorKind::NotFound if program == "python" => {
             "use `python3`, or activate your virtual environment"
         }

@@ -36,8 +36,12 @@ pub(crate) fn check(options: &NodeOptions) -> Result<(), NodeError> {
     let dir = &options.dir;
     check_options(options)?;
     settings(&options.timing, &options.limits).map_err(NodeError::Options)?;
-    check_creatable(&dir.join("lock"))
-        .map_err(OpenError::io(dir, "checking the data directory"))?;
+    let lock = dir.join("lock");
+    check_creatable(&lock).map_err(OpenError::io(dir, "checking the data directory"))?;
+    if lock.exists() {
+        access(&lock, Access::READ_OK | Access::WRITE_OK)
+            .map_err(|error| OpenError::io(&lock, "opening the lock")(error.into()))?;
+    }
     origin::check(dir)?;
     let has_member = ["identity", "former"].iter().any(|name| dir.join(name).exists());
     if has_member || replacement::is_recovery_pending(dir) {
@@ -57,6 +61,7 @@ pub(crate) fn check_writable(dir: &Path) -> io::Result<()> {
 
 /// Fails unless this process may create the file `path` and its missing parent directories.
 pub(crate) fn check_creatable(path: &Path) -> io::Result<()> {
-    let existing = path.ancestors().skip(1).find(|parent| parent.exists());
+    // A dangling symbolic link counts as existing, because no directory can be created in its place.
+    let existing = path.ancestors().skip(1).find(|parent| parent.is_symlink() || parent.exists());
     check_writable(existing.unwrap_or(Path::new(".")))
 }
