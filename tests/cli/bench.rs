@@ -187,6 +187,14 @@ async fn l6_a_webhook_is_measured_while_its_handlers_sleep() {
     assert!(taken > 0);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn l6_the_cpu_time_of_an_open_console_is_measured() {
+    let _arena = Arena::enter().await;
+    let made = Made::make("l6_console", &["console", "--chats", "5", "--refreshes", "1"]).unwrap();
+    made.is_well(1);
+    assert_eq!(made.samples("cpu_serving_node_chat_page"), 1);
+}
+
 #[test]
 fn l6_what_cannot_be_measured_is_refused_and_help_says_each_mode() {
     for (arguments, part) in [

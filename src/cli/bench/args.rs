@@ -31,6 +31,8 @@ pub(crate) enum Measurement {
     Stream(StreamArgs),
     /// Measure memory use and backup, restore, restart and join times with many chats
     Size(SizeArgs),
+    /// Measure the CPU time that an open console costs an idle node
+    Console(ConsoleBenchArgs),
     /// Run one node of a benchmark cluster
     #[command(hide = true)]
     Member(Box<MemberArgs>),
@@ -125,6 +127,19 @@ pub(crate) struct LeasesArgs {
     /// Number of turns held by each of the three HTTP sessions
     #[arg(long, default_value_t = 100, value_name = "N")]
     pub(crate) turns: usize,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+/// `bench console`.
+#[derive(Debug, Args)]
+pub(crate) struct ConsoleBenchArgs {
+    /// Number of chats that send a message before the measurement
+    #[arg(long, default_value_t = 1_000, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub(crate) chats: u32,
+    /// Number of refreshes of each page; a refresh takes five seconds
+    #[arg(long, default_value_t = 12, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    pub(crate) refreshes: u32,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }

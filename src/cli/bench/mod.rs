@@ -14,9 +14,11 @@
 //! | `handler` | what an HTTP handler costs, compared with a handler in the node's process |
 //! | `stream` | the latency, log entries, memory and failover of streamed answers |
 //! | `size` | what many chats cost in memory, and in the time of backups, restarts and joins |
+//! | `console` | the CPU time that an open console costs an idle node |
 //! | `member` | nothing: it is what the groups of the others are made of |
 
 pub(crate) mod args;
+pub(crate) mod console;
 pub(crate) mod embedded;
 pub(crate) mod failover;
 pub(crate) mod group;
@@ -63,6 +65,7 @@ pub(crate) fn bench(
         }
         Measurement::Leases(args) => call(measure(leases::run(&program()?, args), &args.output)),
         Measurement::Webhook(args) => call(measure(webhook::run(&program()?, args), &args.output)),
+        Measurement::Console(args) => as_a_node(console::run(&program()?, args), &args.output),
         Measurement::Turns(args) => {
             as_a_node(embedded::turns::run(&program()?, settings.tls, args), &args.output)
         }

@@ -17,7 +17,7 @@ pub(crate) fn resident_mib(pid: u32) -> Result<f64, Fault> {
 }
 
 /// Processor time so far, threads that have ended included.
-pub(super) fn time_us(pid: u32) -> Result<f64, Fault> {
+pub(crate) fn time_us(pid: u32) -> Result<f64, Fault> {
     Ok(named_time(&fs::read_to_string(format!("/proc/{pid}/stat"))?)?.1)
 }
 
