@@ -206,8 +206,9 @@ pub(super) struct Keys {
 impl Keys {
     fn read(settings: &Settings, advertise: &HostPort) -> Result<Self, Failure> {
         let path = secret::path(settings);
-        if settings.beginning == Beginning::Bootstrap {
+        if settings.beginning == Beginning::Bootstrap && !path.exists() {
             secret::make(&path)?;
+            tracing::info!("generated the cluster secret {}", path.display());
         }
         let settings = Settings { advertise: Some(advertise.clone()), ..settings.clone() };
         let held = encryption::read(&settings);
@@ -306,8 +307,10 @@ impl Parts {
         let metrics = NodeMetrics::new(&node, settings, &program);
         let health =
             Arc::new(Health::new(node.clone(), doors.clone(), program.handler.clone(), metrics));
-        if let Some(options) = backup_schedule::options(settings, layers)? {
-            health.watch_backups(Schedule::start(&node, options));
+        let backups = backup_schedule::options(settings, layers)?;
+        let backups = backups.map(|options| Schedule::start(&node, options));
+        if let Some(schedule) = &backups {
+            health.watch_backups(schedule.clone());
         }
         let (operated, exposure) = (http::operate::Operated::default(), Exposure::default());
         let console = http::console::Console::new(
@@ -316,6 +319,7 @@ impl Parts {
             secret.clone(),
             std::env::args_os().any(|argument| argument == UNDER_UP),
         )
+        .watching_backups(backups)
         .describing(status::describer(&program, settings.witness));
         let bots = (!settings.witness).then(|| operated.clone());
         let drains = http::drain::Drains::new(node.clone(), bots);

@@ -82,6 +82,7 @@ async fn all_problems(reports: &Reports, stored: Option<Stored<'_>>) -> Vec<Find
     found.extend(problems::providers_down(reports).into_values());
     found.extend(problems::replies(reports));
     found.extend(problems::running_calls(reports, Call::is_stuck));
+    found.extend(problems::failing_backups(reports));
     let Some(stored) = stored else { return found };
     found.extend(problems::failing_messages(reports, |ticket| {
         stored.look(|machine| machine.is_journaled(stored.prefix, ticket))

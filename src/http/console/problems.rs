@@ -125,6 +125,15 @@ pub(super) fn handlers_down(reports: &Reports) -> Option<Finding> {
     (!names.is_empty()).then(|| Finding::new("handler_down", text))
 }
 
+/// Returns the nodes whose latest scheduled backup has failed.
+pub(super) fn failing_backups(reports: &Reports) -> Vec<Finding> {
+    let findings = reports.available().filter_map(|(name, report)| {
+        let error = report.backup_error.as_ref()?;
+        Some(Finding::new("backup_failing", format!("On {name}, {error}")))
+    });
+    findings.collect()
+}
+
 /// Returns the providers that have failed and that no node has connected since, by id.
 pub(super) fn providers_down(reports: &Reports) -> BTreeMap<&str, Finding> {
     let all = || reports.available().flat_map(|(_, report)| &report.replica.providers);

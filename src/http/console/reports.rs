@@ -44,6 +44,7 @@ pub(super) struct NodeReport {
     /// Why the node is not ready.
     pub(super) unready: Option<String>,
     pub(super) is_draining: bool,
+    pub(super) backup_error: Option<String>,
     /// The namespace of the node's bot, which the remaining fields describe.
     namespace: Option<String>,
     pub(super) replica: ReplicaReport,
@@ -126,6 +127,7 @@ fn own_report(console: &Console, own: &StatusReport, chat: Option<&ChatKey>) -> 
         disk_free_bytes: own.disk_free_bytes,
         is_disk_full: console.node.is_disk_full(),
         unready: console.node.unready_reason(),
+        backup_error: console.backups.as_ref().and_then(|schedule| schedule.error()),
         ..NodeReport::default()
     };
     let Ok(operated) = console.operated.bot() else { return report };

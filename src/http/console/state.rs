@@ -12,6 +12,7 @@ use crate::group::look;
 use crate::http::operate::{Operated, Problem};
 use crate::machine::SessionKind;
 use crate::provider::webhook::form_pairs;
+use crate::raft::backup::schedule::Schedule;
 use crate::raft::{Node, Secret};
 use crate::types::{ChatKey, NameError, Prefix};
 
@@ -28,6 +29,7 @@ pub struct Console {
     pub(super) events: EventLog,
     pub(super) may_kill: bool,
     pub(super) describe: Describer,
+    pub(super) backups: Option<Arc<Schedule>>,
     /// One scan runs at a time, so searches occupy at most one core.
     pub(super) scans: Arc<Semaphore>,
 }
@@ -46,6 +48,7 @@ impl Console {
             used: Arc::new(Used::new(&node.inner.options.dir)),
             events: EventLog::default(),
             describe: Arc::new(|| Value::Null),
+            backups: None,
             scans: Arc::new(Semaphore::new(1)),
             secret,
             node,
@@ -57,6 +60,11 @@ impl Console {
     /// Sets the source of this node's version and type.
     pub(crate) fn describing(self, describe: Describer) -> Self {
         Self { describe, ..self }
+    }
+
+    /// Sets the backup schedule whose failures the console shows.
+    pub(crate) fn watching_backups(self, backups: Option<Arc<Schedule>>) -> Self {
+        Self { backups, ..self }
     }
 
     /// Returns the namespace to show. A witness has no bot, and shows that of the oldest replica.

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
+use parking_lot::Mutex;
 
 use super::capture::{Capture, CaptureError};
 use super::series::{Kind, Series};
@@ -71,12 +72,18 @@ pub(crate) struct Schedule {
     started: Instant,
     last_success: AtomicU64,
     failures: AtomicU64,
+    error: Mutex<Option<String>>,
 }
 
 impl Schedule {
     pub(crate) fn start(node: &Node, options: Options) -> Arc<Self> {
-        let (last_success, failures) = (AtomicU64::new(UNKNOWN), AtomicU64::new(0));
-        let schedule = Arc::new(Self { options, started: Instant::now(), last_success, failures });
+        let schedule = Arc::new(Self {
+            options,
+            started: Instant::now(),
+            last_success: AtomicU64::new(UNKNOWN),
+            failures: AtomicU64::new(0),
+            error: Mutex::default(),
+        });
         let (running, inner) = (schedule.clone(), node.inner.clone());
         node.inner.tasks.spawn(async move {
             inner.stop.run_until_cancelled(running.run(&inner)).await;
@@ -99,6 +106,11 @@ impl Schedule {
 
     pub(crate) fn failures(&self) -> u64 {
         self.failures.load(Ordering::Relaxed)
+    }
+
+    /// Returns the latest failure, unless the schedule has recovered from it.
+    pub(crate) fn error(&self) -> Option<String> {
+        self.error.lock().clone()
     }
 
     async fn run(&self, inner: &Arc<NodeState>) {
@@ -142,6 +154,7 @@ impl Schedule {
 
     fn report_failure(&self, why: &str) {
         tracing::error!(dir = %self.options.dir.display(), "{why}");
+        *self.error.lock() = Some(why.to_owned());
         self.failures.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -155,6 +168,7 @@ impl Schedule {
         let series = series.clone();
         let entries = self.on_disk(move || store::clean_up(&series)).await;
         let entries = entries.inspect_err(|_| self.record_success(None))?;
+        *self.error.lock() = None;
         let newest = |kinds: &[Kind]| {
             entries.iter().rfind(|entry| kinds.contains(&entry.kind)).map(|entry| entry.time)
         };
@@ -188,6 +202,7 @@ impl Schedule {
             self.on_disk(move || store::store(&inner, &series, (capture, time), keep)).await?;
         let (file, took) = (path.display(), began.elapsed());
         if missing.is_empty() {
+            *self.error.lock() = None;
             self.record_success(Some(time));
             tracing::info!(%file, ?took, "wrote and verified a scheduled backup");
         } else {

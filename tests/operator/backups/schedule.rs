@@ -35,6 +35,12 @@ async fn metric(cluster: &Cluster, node: usize, name: &str) -> Option<u64> {
     Some(value.parse::<f64>().unwrap() as u64)
 }
 
+async fn console(cluster: &Cluster) -> String {
+    let client = reqwest::Client::builder().no_proxy().build().unwrap();
+    let request = client.get(format!("{}/console/overview", cluster.nodes[0].base()));
+    request.bearer_auth(&cluster.secret).send().await.unwrap().text().await.unwrap()
+}
+
 /// Waits until a metric has a higher value than it has now.
 async fn increases(cluster: &Cluster, node: usize, name: &str) {
     let before = metric(cluster, node, name).await.unwrap_or(0);
@@ -166,8 +172,11 @@ async fn bk5_bk6_a_missing_directory_and_a_lost_file_are_failures_that_delete_no
     let stored = store_file(&cluster).await;
     assert!(cluster.nodes[0].printed().contains("create or mount the directory") && !dir.exists());
     assert_eq!(metric(&cluster, 0, LAST_SUCCESS).await, Some(0));
+    let shown = console(&cluster).await;
+    assert!(shown.contains("backup_failing") && shown.contains("create or mount"), "{shown}");
     fs::create_dir(dir).unwrap();
     rotates(dir, &prefix(&cluster, 0).await).await;
+    until("the problem ends", async || !console(&cluster).await.contains("backup_failing")).await;
 
     cluster.nodes[0].kill();
     let (complete, picture) = (files(dir, "", ".backup"), fs::read(&stored).unwrap());
