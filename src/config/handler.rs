@@ -69,7 +69,12 @@ fn secret(layers: &Layers) -> Result<Option<String>, Error> {
         (inline, _) => inline.is_some(),
     };
     if !is_inline {
-        return layers.read(FILE, |text| secret_in(&values::path(text)?));
+        return layers.read(FILE, |text| secret_in(&values::path(text)?)).map_err(|mut error| {
+            if let Error::Impossible { value, .. } = &mut error {
+                *value = values::unless_secret(value).to_owned();
+            }
+            error
+        });
     }
     layers.read(INLINE, |text| Ok(text.to_owned())).map_err(|mut error| {
         if let Error::Impossible { value, .. } = &mut error {

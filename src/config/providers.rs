@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use toml::de::DeValue;
 
 use super::error::{Error, Place};
-use super::values::{Given, is_quoted, path, plain};
+use super::values::{Given, is_quoted, path, plain, unless_secret};
 
 /// The settings of one provider. Read them one by one, then call [`ProviderTable::finish`].
 #[derive(Clone, Debug)]
@@ -132,22 +132,28 @@ impl ProviderTable {
             return Err(self.fault_at(&second.place, why));
         }
         let (read, source, place) = match found {
-            [Some(given), ..] => return Ok(Some((given, "its value".to_owned()))),
+            [Some(given), ..] => {
+                if is_placeholder(&given.text) {
+                    tracing::warn!(
+                        "provider `{}`: variables are not expanded in `{name}`; to read the value \
+                         from an environment variable, set `{name}_env` to its name",
+                        self.id
+                    );
+                }
+                return Ok(Some((given, "its value".to_owned())));
+            }
             [_, Some(Given { text, place }), _] => {
                 let read = |path| std::fs::read_to_string(path).map_err(|error| error.to_string());
                 let read = path(&text).and_then(read);
-                (
-                    read.map_err(|why| format!("cannot be read: {why}")),
-                    format!("the file {text}"),
-                    place,
-                )
+                let source = format!("the file {}", unless_secret(&text));
+                (read.map_err(|why| format!("cannot be read: {why}")), source, place)
             }
             [.., Some(Given { text, place })] => {
                 let read = std::env::var(&text).map_err(|error| match error {
                     std::env::VarError::NotPresent => "is not set".to_owned(),
                     std::env::VarError::NotUnicode(_) => "is not valid UTF-8".to_owned(),
                 });
-                (read, format!("the environment variable {text}"), place)
+                (read, format!("the environment variable {}", unless_secret(&text)), place)
             }
             [None, None, None] => return Ok(None),
         };
@@ -173,6 +179,13 @@ impl ProviderTable {
 /// Returns the three keys under which a setting can be given.
 fn spellings(name: &str) -> [String; 3] {
     [name.to_owned(), format!("{name}_file"), format!("{name}_env")]
+}
+
+/// Returns whether a value is `${NAME}` or `$NAME`.
+fn is_placeholder(text: &str) -> bool {
+    let name = text.strip_prefix('$').map(|name| name.trim_matches(['{', '}']));
+    let is_allowed = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
+    name.is_some_and(|name| !name.is_empty() && name.chars().all(is_allowed))
 }
 
 fn trim(text: &str) -> &str {

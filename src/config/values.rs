@@ -83,6 +83,18 @@ pub(super) fn path(text: &str) -> Result<PathBuf, String> {
     }
 }
 
+/// Returns a path or a variable's name for an error, unless it looks like a secret in the wrong setting.
+pub(super) fn unless_secret(name: &str) -> &str {
+    let has = |word: &str, class: fn(&u8) -> bool| word.as_bytes().iter().any(class);
+    let is_random = |word: &str| {
+        word.len() >= 20
+            && has(word, u8::is_ascii_lowercase)
+            && (has(word, u8::is_ascii_uppercase) || has(word, u8::is_ascii_digit))
+    };
+    let mut words = name.split(|c: char| !c.is_ascii_alphanumeric() && c != '_' && c != '-');
+    if words.any(is_random) { "*** (hidden, because the name looks like a secret)" } else { name }
+}
+
 pub(super) fn advertised(text: &str) -> Result<HostPort, String> {
     let address = HostPort::parse(text)?;
     if address.port == 0 || address.is_unspecified() {

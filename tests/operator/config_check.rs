@@ -169,6 +169,42 @@ fn bk8_check_opens_no_socket_and_writes_no_file() {
 }
 
 #[test]
+fn bk9_a_token_in_the_wrong_setting_is_not_printed() {
+    let dir = tempfile::tempdir().unwrap();
+    let token = "AAHdqTcvCH1vGWJxf-SeofSAs0K5P_LDsaw";
+    for (setting, code, shown) in [
+        (format!("token_env = '110201543:{token}'"), 2, "looks like a secret"),
+        (format!("token_file = '110201543:{token}'"), 2, "looks like a secret"),
+        ("token_env = 'ABSENT_SHOP_BOT_TOKEN_2'".to_owned(), 2, "ABSENT_SHOP_BOT_TOKEN_2"),
+        ("token_file = 'secrets/shop-production-token'".to_owned(), 2, "shop-production-token"),
+        ("token = '${SHOP_TOKEN}'".to_owned(), 0, "set `token_env`"),
+    ] {
+        let file = format!("[providers.shop]\nkind = 'webhook'\n{setting}");
+        fs::write(dir.path().join("bot.toml"), file).unwrap();
+        let exit = Exit::of(botmesh(dir.path(), &CHECK).arg("--bootstrap"));
+        assert!(exit.code == code && exit.stderr.contains(shown), "{setting}: {exit:?}");
+        assert!(!format!("{exit:?}").contains(token), "{exit:?}");
+    }
+    let mut check = botmesh(dir.path(), &["config", "check", "--handler-url=http://127.0.0.1:1"]);
+    let exit = Exit::of(check.args(["--bootstrap", "--handler-secret-file", HANDLER_SECRET]));
+    assert!(
+        exit.stderr.contains("looks like a secret") && !exit.stderr.contains("whsec_"),
+        "{exit:?}"
+    );
+}
+
+#[test]
+fn bk8_check_reports_that_a_secret_would_be_generated() {
+    let dir = tempfile::tempdir().unwrap();
+    let check = ["config", "check", "--bootstrap", "--secret-file=secert"];
+    let exit = Exit::of(&mut botmesh(dir.path(), &check));
+    assert!(
+        exit.code == 0 && exit.stderr.contains("generate the cluster secret secert"),
+        "{exit:?}"
+    );
+}
+
+#[test]
 fn bk9_check_prints_the_effective_settings_and_no_secret() {
     let dir = tempfile::tempdir().unwrap();
     // As a Windows editor saves it.

@@ -103,6 +103,10 @@ fn read_keys(settings: &Settings, advertise: &HostPort) -> Result<Keys, Failure>
     let path = secret::path(settings);
     let secret = if settings.beginning == Beginning::Bootstrap && !path.exists() {
         preflight::check_creatable(&path).map_err(|error| secret::unwritable(&path, &error))?;
+        if settings.secret_file.is_some() {
+            let path = path.display();
+            tracing::warn!("`run` would generate the cluster secret {path}, which does not exist");
+        }
         Secret::random()
     } else {
         secret::read(&path)?
