@@ -147,14 +147,19 @@ async def _outcome(run: Run, operations: Operations, chat: str) -> bytes | Failu
             return response
     if operations.ended.suspended:
         return b"{}"
-    log.warning("the handler for %s was interrupted: %s", chat, operations.ended)
+    log.warning("the handler for %s was interrupted: %s", _hidden(chat), operations.ended)
     return Failure(500, str(operations.ended))
+
+
+def _hidden(chat: str) -> str:
+    """Return the hash by which a node's log identifies a chat."""
+    return "#" + hashlib.sha256(str(chat).encode(errors="replace")).hexdigest()[:8]
 
 
 def _failure_of(error: BaseException, chat: str) -> Failure:
     if isinstance(error, RetryAfter):
         return Failure(429, str(error), retry_after=str(math.ceil(error.seconds)))
-    log.error("the handler for %s failed", chat, exc_info=error)
+    log.error("the handler for %s failed", _hidden(chat), exc_info=error)
     retry = error.retry if isinstance(error, OperationError) else not isinstance(error, NoRetry)
     return Failure(500, describe(error), retry)
 

@@ -194,6 +194,7 @@ class TurnTest(unittest.TestCase):
         with self.assertLogs("botmesh", "ERROR") as logs:
             self.ann.says("exit").hears("attempt 2")
         self.assertIn("SystemExit: 2", logs.output[0])
+        self.assertRegex(logs.output[0], "the handler for #[0-9a-f]{8} failed")
 
     def test_a_recorded_dict_has_the_same_order_in_every_run(self) -> None:
         self.ann.says("/enter quantities").hears("coffee?").says("1").hears("tea?").says("2")

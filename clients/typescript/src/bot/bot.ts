@@ -369,11 +369,9 @@ export class Bot<S extends object = Record<string, unknown>> {
 }
 
 function printError(error: unknown, chat: string | undefined): void {
-  console.error(
-    'botmesh: %s failed:',
-    chat === undefined ? 'a request' : `a turn of ${chat}`,
-    error,
-  )
+  // A node's log identifies the chat by the same hash.
+  const hash = chat && createHash('sha256').update(String(chat)).digest('hex').slice(0, 8)
+  console.error('botmesh: %s failed:', hash ? `a turn of #${hash}` : 'a request', error)
 }
 
 /** Catches a misspelled option in a program that is not type-checked. */
