@@ -33,8 +33,14 @@ impl LogFile {
         if self.bytes + line.len() as u64 > BYTES_MAX && self.rotate().is_err() {
             return;
         }
-        if self.file.write_all(line).is_ok() {
-            self.bytes += line.len() as u64;
+        match self.file.write(line) {
+            Ok(written) if written == line.len() => self.bytes += written as u64,
+            // A partial line would also corrupt the next one.
+            Ok(written) => {
+                let start = self.file.metadata().map(|it| it.len().saturating_sub(written as u64));
+                let _ = start.and_then(|start| self.file.set_len(start));
+            }
+            Err(_) => {}
         }
     }
 
@@ -55,6 +61,28 @@ impl LogFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_line_that_does_not_fit_on_the_disk_is_dropped_whole() {
+        if let Some(path) = std::env::var_os("LIMITED_LOG") {
+            let mut log = LogFile::open(Path::new(&path)).unwrap();
+            for line in [b"first\n".as_slice(), &[b'x'; 2_000], b"last\n"] {
+                log.write(line);
+            }
+            return;
+        }
+        // The limit on file sizes applies to a whole process, so the test runs itself again.
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("output.log");
+        let mut limited = std::process::Command::new("sh");
+        limited.args([
+            "-c",
+            r#"trap '' XFSZ; ulimit -f 1; exec "$0" log::tests::a_line_that_does_not_fit"#,
+        ]);
+        limited.arg(std::env::current_exe().unwrap()).env("LIMITED_LOG", &path);
+        assert!(limited.output().unwrap().status.success());
+        assert_eq!(std::fs::read_to_string(path).unwrap(), "first\nlast\n");
+    }
 
     #[test]
     fn report_p13_a_log_that_cannot_be_followed_by_a_new_one_stays_bounded() {
