@@ -105,7 +105,8 @@ pub(crate) async fn dead(settings: &Settings, what: &Dead) -> Result<String, Fai
             let given =
                 given.map_err(|error| Failure::Other(format!("unexpected response: {error}")))?;
             let messages = given.messages.iter().map(|one| {
-                let mut why = format!("message failed after {} attempts", one.attempts);
+                let plural = if one.attempts == 1 { "" } else { "s" };
+                let mut why = format!("message failed after {} attempt{plural}", one.attempts);
                 why.extend(one.error.iter().map(|error| format!(": {error}")));
                 [one.ticket.to_string(), one.chat.clone(), why, time(one.at_ms)]
             });

@@ -102,6 +102,7 @@ async fn dead(
         });
         if let Some(cause) = causes.get(&letter.ticket) {
             (shown["at_ms"], shown["error"]) = (cause.at_ms.into(), cause.error.clone().into());
+            shown["attempts"] = cause.attempts(letter.record.attempts).into();
         }
         shown
     });

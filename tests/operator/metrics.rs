@@ -265,5 +265,8 @@ async fn mt2_sums_over_all_nodes_count_everything_once() {
         ("messages_pending", 1.0),
     ];
     until(&sums, &dead_letters).await;
+    let dead = client.get(cluster.nodes[0].base() + "/bot/dead").bearer_auth(&cluster.secret);
+    let dead: serde_json::Value = dead.send().await.unwrap().json().await.unwrap();
+    assert_eq!(dead["messages"][0]["attempts"], 1, "{dead}");
     assert!(sums().await.keys().all(|name| !name.contains("scanner")));
 }

@@ -35,6 +35,13 @@ pub(crate) struct DeadCause {
     pub(crate) error: String,
 }
 
+impl DeadCause {
+    /// Returns the number of attempts. The state machine has not `counted` one that failed with `NoRetry`.
+    pub(crate) fn attempts(&self, counted: u32) -> u32 {
+        counted.max(self.attempt)
+    }
+}
+
 pub(crate) fn row(ticket: TicketId) -> RowKey {
     DEAD_CAUSES.row(ticket)
 }

@@ -72,8 +72,9 @@ impl Stored<'_> {
 
     pub(super) async fn with_cause(self, letter: DeadLetter) -> DeadMessage {
         let cause = self.json::<DeadCause>(dead_causes::row(letter.ticket)).await;
+        let (chat, counted) = (letter.record.chat, letter.record.attempts);
+        let attempts = cause.as_ref().map_or(counted, |cause| cause.attempts(counted));
         let (at_ms, error) = cause.map(|cause| (cause.at_ms, cause.error)).unzip();
-        let (chat, attempts) = (letter.record.chat, letter.record.attempts);
         DeadMessage { ticket: letter.ticket, chat, attempts, at_ms, error }
     }
 
