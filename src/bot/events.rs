@@ -335,9 +335,11 @@ fn trace(event: &Event) {
         }
         Event::Error { key: Some(key), error } => {
             let error = id_of(&error.to_string(), key);
-            tracing::error!(key = %shown(key), %error, "error");
+            tracing::error!(key = %shown(key), %error, "an operation for a chat failed");
         }
-        Event::Error { key: None, error } => tracing::error!(%error, "error"),
+        Event::Error { key: None, error } => {
+            tracing::error!(%error, "an operation of the bot failed")
+        }
     }
 }
 

@@ -155,7 +155,9 @@ async fn lg4_lg5_headers_and_failures_show_in_a_trace_but_no_private_data() {
     post(node, "demo", (&format!("{CHAT}/1"), TEXT), None).await;
     post(node, "demo", ("fails", TEXT), None).await;
     let enqueue = outside.enqueue("fails").await;
-    outside.span("turn", |span| span.trace == enqueue.trace && span.has_failed).await;
+    for name in ["turn", "handler"] {
+        outside.span(name, |span| span.trace == enqueue.trace && span.has_failed).await;
+    }
     assert_eq!(line_with(|| node.printed(), "no stock").await["trace_id"], enqueue.trace);
 
     let (seen, log) = (outside.seen.lock(), node.printed());

@@ -157,7 +157,9 @@ impl TurnRun {
             let mut running = routed.handler.call(ctx);
             let (early, span) = (self.scope.clone(), crate::trace::handler(&routed.route));
             let run = drive(&self.runtime, &self.scope, running.as_mut(), || false, early);
-            run.instrument(span).await
+            let driven = run.instrument(span.clone()).await;
+            driven.mark(&span, Result::is_err);
+            driven
         };
         let handled = self.handled(&routed.route.to_string(), driven);
         self.scope.set_step_timeout(None);

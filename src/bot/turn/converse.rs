@@ -186,7 +186,9 @@ impl TurnRun {
         let span = crate::trace::step(run.live.flow.plan.name, || core.step().0);
         let running = run.live.running.as_mut();
         let driven =
-            drive(&self.runtime, &self.scope, running, waits, early).instrument(span).await;
+            drive(&self.runtime, &self.scope, running, waits, early).instrument(span.clone()).await;
+        driven.mark(&span, |ended| matches!(ended, Ended::Failed(_) | Ended::Endless));
+        drop(span);
         let left = core.take_back();
         // A recorded call may have waited for the upgrade, and its record lasts only if the step can be replayed.
         core.log_if(|| self.runtime.has_durable_steps());

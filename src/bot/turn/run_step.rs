@@ -29,6 +29,18 @@ pub(crate) enum Driven<T> {
     Panicked(String),
 }
 
+impl<T> Driven<T> {
+    /// Marks the span of a handler or step that has failed or was canceled.
+    pub(crate) fn mark(&self, span: &tracing::Span, is_error: impl Fn(&T) -> bool) {
+        match self {
+            Self::Done(result) if is_error(result) => crate::trace::fail(span, "failed"),
+            Self::Panicked(_) => crate::trace::fail(span, "failed"),
+            Self::Aborted(_) => crate::trace::fail(span, "canceled"),
+            Self::Done(_) | Self::Waits => {}
+        }
+    }
+}
+
 type Step<'a, T> = Pin<&'a mut (dyn Future<Output = T> + Send)>;
 pub(crate) type Flush = Pin<Box<dyn Future<Output = Result<(), LostReason>> + Send>>;
 
