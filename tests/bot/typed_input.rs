@@ -35,6 +35,10 @@ async fn ask(c: &mut Convo<String>) -> Result {
             question.attempts(3).exhausted_message("Bye.").await?.to_string()
         }
         "date" => question.buttons(["Tue 2 Mar 2027"]).date().await?.to_string(),
+        "day" => {
+            let day = botmesh::content::Button::new("2031-03-01", "1 March");
+            question.buttons([day]).date().await?.to_string()
+        }
         _ => question.buttons(["10:30"]).time().await?.to_string(),
     };
     Ok(c.say(value).await?)
@@ -123,6 +127,15 @@ async fn v12_an_unclear_number_is_asked_again_with_the_reason() {
     let digits = "Bitte eine Zahl in Ziffern eingeben, zum Beispiel 12.";
     talk(&a, Some("de"), "number", &[("2 Millionen", digits), ("1.000", "1000")]).await;
     talk(&a, None, "even", &[("300", "Digits."), ("3 people", "Odd."), ("5k", "Bye.")]).await;
+}
+
+#[tokio::test]
+async fn v13_a_button_whose_id_is_a_date_means_that_date() {
+    let mut bots = Bots::new();
+    let a = bots.start(bot).await;
+    talk(&a, None, "day", &[("2031-03-01", "2031-03-01")]).await;
+    let ann = a.provider.user("ann");
+    ann.says("day").await.hears("?").await.taps("1 March").await.hears("2031-03-01").await;
 }
 
 #[tokio::test]

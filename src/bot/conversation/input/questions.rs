@@ -58,6 +58,13 @@ impl<'c, S> Ask<'c, S, String> {
         self.depend_on_day();
         let calendar = self.convo().core().scope().map(|scope| scope.calendar());
         self.localized(move |text, locale, message| {
+            // A title such as "1 March" may omit the year that the button's id has.
+            if let Some(choice) = message.choice()
+                && let Ok(date) = choice.id.parse::<Date>()
+                && date.to_string() == choice.id
+            {
+                return Ok(date);
+            }
             // Without a turn, the question fails before it reads an answer.
             let Ok(calendar) = &calendar else { return Err(Problem::NotDate(String::new())) };
             let today = Today { date: calendar.day_of(message), is_exact: calendar.has_zone() };
