@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use botmesh::clock::{BootInstant, Clock, SystemClock};
 use botmesh::group::{ExecuteError, Group, Unavailable};
-use botmesh::machine::{Authority, Command, Expect, Op, Reply};
+use botmesh::machine::{Authority, Command, Expect, LEVEL, Op, Reply};
 use botmesh::raft::{Node, NodeLimits, NodeOptions, Start};
 use botmesh::types::{Incarnation, TicketId};
 use tokio::net::TcpListener;
@@ -87,6 +87,8 @@ async fn case_r9_a_command_told_to_go_elsewhere_has_one_effect() {
 async fn case_r8_a_group_of_one_loses_nothing() {
     let lab = Lab::new();
     let node = lab.start("n1", Start::Bootstrap).await;
+    // The leader raises the protocol version in the background, which changes the hash.
+    until("the version is raised", || node.status().command_level == LEVEL).await;
     let writes = (0..1000).map(|n: u32| put_number(node.node.clone(), n));
     futures_util::future::join_all(writes).await;
     let before = state_hash(&node.node);
