@@ -305,6 +305,13 @@ async fn m5_a_node_of_the_release_is_opened_as_before() {
     let running =
         tokio::spawn(async move { running.run_until(async { drop(stopped.await) }).await });
     provider.user("ann").says("order").await.hears("What would you like?").await;
+    // Background tasks make the node ready, and a reply can precede them.
+    let ready = async {
+        while !node.readiness().ready() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), ready).await.expect("the node becomes ready");
     let status: Status = node.status();
     let readiness: Readiness = node.readiness();
     assert!(status.role == Role::Leader && readiness.ready());
