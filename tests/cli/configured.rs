@@ -12,6 +12,7 @@ use botmesh::{App, Bot, BotBuilder, FlowId, Route};
 
 /// A conversation that cannot resume in another process.
 const QUESTION: FlowId<()> = FlowId::new("question");
+const FAILING: FlowId<()> = FlowId::new("failing");
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn bot(builder: BotBuilder) -> BotBuilder {
@@ -22,6 +23,8 @@ fn bot(builder: BotBuilder) -> BotBuilder {
             c.ask("Which pizza?").await?;
             Ok(())
         })
+        .conversation(FAILING, async |_| panic!("no dough"))
+        .on("failing step", async |ctx| Ok(ctx.enter(FAILING, ()).await?))
         .on("ask", async |ctx| Ok(ctx.enter(QUESTION, ()).await?))
         .on("span", async |_| tracing::info_span!("bake").in_scope(|| Ok(())))
         .on("panic", async |_| {

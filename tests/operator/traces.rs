@@ -191,8 +191,13 @@ async fn lg3_steps_posts_and_the_spans_of_a_rust_bot_are_traced() {
     for id in ["ask", "answer"] {
         post(node, "webchat", (id, id), None).await;
         let turn = outside.child(&outside.enqueue(id).await, "turn").await;
-        assert_eq!(outside.child(&turn, "step").await.get("botmesh.flow"), "question");
+        let step = outside.child(&turn, "step").await;
+        assert_eq!(step.get("botmesh.flow"), "question");
+        assert!(!step.has_failed);
     }
+    post(node, "webchat", ("failing", "failing step"), None).await;
+    let failed = outside.span("step", |span| span.has_failed).await;
+    assert_eq!(failed.get("botmesh.flow"), "failing");
 
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
     client.post(format!("{}/alert", node.public_base())).body("hot").send().await.unwrap();

@@ -271,3 +271,18 @@ test('a bot answers through a fetch-style server', async (t) => {
   await node.user('ann').says('grüß dich')
   await node.user('ann').hears('echo grüß dich')
 })
+
+test('an error is printed with the hash of its chat', async (t) => {
+  const print = console.error
+  const printed = deferred<string>()
+  console.error = (...parts: unknown[]) => printed.resolve(parts.join(' '))
+  t.after(() => void (console.error = print))
+  const bot = new Bot({ failureMessage: 'failed' }).onMessage(() => {
+    throw new NoRetryError('no stock')
+  })
+  const node = await TestBot.start(bot, { timeoutMs: 60_000 })
+  t.after(() => node.stop())
+  await node.user('ann').says('hi')
+  await node.user('ann').hears('failed')
+  match(await printed.promise, /a turn of #[0-9a-f]{8} .*no stock/)
+})
