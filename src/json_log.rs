@@ -39,8 +39,8 @@ pub(crate) fn print(level: Level, message: &str) {
     if is_on() {
         Line::new(level, "botmesh", message).print();
     } else {
-        // Stderr may be closed.
-        let _ = writeln!(std::io::stderr(), "{message}");
+        // One write, so that the line does not mix with another process's line. Stderr may be closed.
+        let _ = std::io::stderr().write_all(format!("{message}\n").as_bytes());
     }
 }
 
