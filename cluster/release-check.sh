@@ -128,7 +128,7 @@ serde = "1"
 serde_json = "1"
 tokio = "1"
 TOML
-  # tests/released covers the API of older releases, and that of the slow-building WhatsApp Web client.
+  # tests/operator/released covers the API of older releases, and that of the slow-building WhatsApp Web client.
   unpack "$release"
   cp "$work/$release"/examples/*.{rs,png} "$crate/examples/"
   rm "$crate/examples/whatsapp_web.rs"

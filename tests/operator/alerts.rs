@@ -1,8 +1,6 @@
 //! The alert rules and the dashboard, tested with Prometheus itself.
 
-#[path = "alerts/live.rs"]
 mod live;
-#[path = "alerts/rules.rs"]
 mod rules;
 
 use std::io::Write as _;

@@ -1,8 +1,6 @@
 //! `backup verify` and scheduled backups, against real nodes and disks.
 
-#[path = "backups/schedule.rs"]
 mod schedule;
-#[path = "backups/verify.rs"]
 mod verify;
 
 use std::fs;

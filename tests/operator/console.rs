@@ -1,10 +1,7 @@
-//! The console's routes on real nodes. `tests/webchat/console.rs` tests the page in a browser.
+//! The console's routes on real nodes. `tests/bot/webchat/console.rs` tests the page in a browser.
 
-#[path = "console/chats.rs"]
 mod chats;
-#[path = "console/faults.rs"]
 mod faults;
-#[path = "console/read_only.rs"]
 mod read_only;
 
 use std::process::{Command, Output};

@@ -3,7 +3,6 @@
 //! A node in this process that is limited to protocol version 8 stands in for the previous release. `rollback` uses the
 //! real binary.
 
-#[path = "finalize/rollback.rs"]
 mod rollback;
 
 use std::collections::BTreeSet;

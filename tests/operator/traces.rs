@@ -1,6 +1,5 @@
 //! Traces, as a collector receives them from real nodes.
 
-#[path = "traces/outside.rs"]
 mod outside;
 
 use std::collections::BTreeSet;

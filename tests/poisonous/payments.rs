@@ -1,7 +1,7 @@
 //! The nemesis's payment flow: several answers in one step, recorded calls, timers and a signal.
 //!
-//! `BANK` is the address of the mock bank (`tests/nemesis/bank.rs`), and `BANK_CLIENT` is this cluster's name.
-//! `tests/nemesis/payments.rs` has the user's side and the same durations.
+//! `BANK` is the address of the mock bank (`tests/cluster/nemesis/bank.rs`), and `BANK_CLIENT` is this cluster's name.
+//! `tests/cluster/nemesis/payments.rs` has the user's side and the same durations.
 
 use std::time::Duration;
 

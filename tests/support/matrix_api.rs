@@ -1,7 +1,7 @@
 //! A small Matrix homeserver, written from the client-server specification, that can inject faults.
 //!
 //! All rooms share one list of events, and a token is a position in it. Only the bot makes requests.
-//! The tests in `tests/matrix/synapse.rs` check the provider against a real homeserver.
+//! The tests in `tests/bot/matrix/synapse.rs` check the provider against a real homeserver.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 /**
- * What `tests/clients.rs` runs: it prints what it did under which fence, a JSON document a line.
+ * What `tests/handler/clients.rs` runs: it prints what it did under which fence, a JSON document a line.
  *
  * program.js count NODES SECRET CHAT TIMES    counts under the chat's turn
  * program.js hold NODES SECRET CHAT           takes the turn, and says when it is lost

@@ -93,7 +93,7 @@ def shop(node):
 
 
 def names(node):
-    """As `tests/released/names.rs` finds them."""
+    """As `tests/operator/released/names.rs` finds them."""
     ask = lambda verb: subprocess.run([BINARY, *verb.split(), "--help"], capture_output=True,
                                       text=True, check=True).stdout
     found = set()

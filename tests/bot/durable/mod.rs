@@ -1,0 +1,12 @@
+//! Durable steps: a failover inside a step repeats nothing and forgets nothing.
+
+mod calls;
+mod chat_state;
+mod crash_test;
+mod deadlines;
+mod long_steps;
+mod overrides;
+mod services;
+mod sigterm;
+mod upgrade;
+mod waits;

@@ -1,0 +1,16 @@
+//! Bots whose handlers run in another program: the protocol, the command line and the SDKs.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue fails")]
+
+mod calls;
+mod cli;
+mod clients;
+mod conversations;
+mod failures;
+mod install;
+mod manifest;
+mod operations;
+mod python;
+mod rig;
+mod turns;
+mod typescript;
