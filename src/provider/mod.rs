@@ -177,7 +177,7 @@ pub struct Delivery {
     pub deadline: BootInstant,
 }
 
-/// The platform's id for a sent message.
+/// The platform's id for a sent message. It is empty if the platform confirmed the send without an id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SentId(pub String);
 

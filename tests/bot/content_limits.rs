@@ -277,6 +277,23 @@ async fn w2_blank_values_are_omitted_or_rejected() {
 }
 
 #[tokio::test]
+async fn o11_a_native_meta_payload_that_creates_no_message_is_sent_once() {
+    let graph = GraphApi::start().await;
+    let messenger = Meta::messenger("m", secret(), secret()).account(ACCOUNT, "token");
+    let seen = Content::native("Messenger", json!({ "sender_action": "mark_seen" }));
+    let read = Content::native("WhatsApp", json!({ "status": "read", "message_id": "m" }));
+    for (provider, native, text) in [
+        (messenger.base_url(&graph.url), seen, "/message/text"),
+        (whatsapp(&graph), read.caption("Read."), "/text/body"),
+    ] {
+        let sender = Sender::meta(&graph, provider, "491").await;
+        let [_] = sender.sends(native).await;
+        let [next] = sender.sends(Content::text("Next.")).await;
+        assert_eq!(next.pointer(text), Some(&json!("Next.")));
+    }
+}
+
+#[tokio::test]
 async fn w2_discord_gets_the_message_without_a_quote_that_it_rejects() {
     let api = DiscordApi::start().await;
     let dc = Sender::discord(&api).await;

@@ -83,6 +83,30 @@ async fn x1_a_long_message_grows_shrinks_and_is_deleted_as_a_whole() {
 }
 
 #[tokio::test]
+async fn o11_a_native_telegram_call_that_creates_no_message_is_made_once() {
+    let chat = Chat::start().await;
+    let ban = Content::native("Telegram", json!({ "method": "banChatMember", "user_id": 8 }));
+    chat.post(ban.clone()).await;
+    chat.post(ban.tagged("a")).await;
+    // The tag covers no message, so nothing is edited or deleted.
+    assert_eq!(texts(&chat.after(Content::text("Banned.").replacing("a")).await), ["Banned."]);
+    let methods: Vec<String> = chat.api.calls().into_iter().map(|call| call.0).collect();
+    assert_eq!(methods, ["banChatMember", "banChatMember", "sendMessage", "sendMessage"]);
+}
+
+#[tokio::test]
+async fn o11_a_native_telegram_album_is_sent_once_and_its_tag_covers_every_item() {
+    let chat = Chat::start().await;
+    let photo = json!({ "type": "photo", "media": "https://a.example/p.png" });
+    let album = json!({ "method": "sendMediaGroup", "media": [photo, photo] });
+    let album = || Content::native("Telegram", album.clone());
+    assert_eq!(texts(&chat.after(album().tagged("a")).await), ["[photo]"; 2]);
+    assert_eq!(texts(&chat.after(Content::text("Sold.").replacing("a")).await), ["Sold."]);
+    assert_eq!(texts(&chat.after(album().replacing("a")).await), ["[photo]"; 2]);
+    assert!(chat.after(Content::deleting("a")).await.is_empty());
+}
+
+#[tokio::test]
 async fn x1_a_photo_and_its_separate_caption_are_replaced_in_order() {
     let chat = Chat::start().await;
     let photo = |count| Content::photo("https://a.example/p.png").caption(lines(count));

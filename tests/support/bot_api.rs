@@ -360,7 +360,7 @@ async fn call(
             shared.inner.lock().calls.push((method, asked));
             ok(true.into())
         }
-        "sendchataction" | "setmessagereaction" => {
+        "sendchataction" | "setmessagereaction" | "banchatmember" => {
             shared.inner.lock().calls.push((method, asked));
             ok(true.into())
         }
@@ -374,6 +374,14 @@ async fn call(
             ok(true.into())
         }
         "editmessagetext" | "deletemessage" => edit(&shared, &method, &asked),
+        "deletemessages" => {
+            let ids: Vec<usize> = serde_json::from_value(asked["message_ids"].clone()).unwrap();
+            let mut inner = shared.inner.lock();
+            inner.shown.retain(|id, old| old["chat_id"] != asked["chat_id"] || !ids.contains(id));
+            inner.calls.push((method, asked));
+            ok(true.into())
+        }
+        "sendmediagroup" => send_album(&shared, method, asked),
         name if name.starts_with("send") => send(&shared, (&method, name), &asked, files),
         "getfile" => get_file(&shared, &asked),
         "getupdates" => get_updates(&shared, &asked).await,
@@ -483,6 +491,21 @@ fn send(
     drop(inner);
     shared.changed.send_modify(|n| *n += 1);
     ok(sent)
+}
+
+/// Creates one message for each item of an album.
+fn send_album(shared: &Shared, method: String, asked: Value) -> Response {
+    let mut inner = shared.inner.lock();
+    let (chat, mut messages) = (asked["chat_id"].as_i64().unwrap(), Vec::new());
+    for item in asked["media"].as_array().unwrap() {
+        inner.sent.push(Sent { chat, text: String::new() });
+        let id = inner.sent.len();
+        inner.shown.insert(id, json!({ "chat_id": chat, "photo": item["media"] }));
+        messages.push(json!({ "message_id": id, "chat": { "id": chat } }));
+    }
+    inner.calls.push((method, asked));
+    shared.changed.send_modify(|n| *n += 1);
+    ok(messages.into())
 }
 
 /// Edits a message's text and buttons, or deletes a message.

@@ -234,6 +234,10 @@ async fn take(
     calls.push(Call { account, token: token.to_owned(), body: body.clone() });
     let id = format!("wamid.out{}", calls.len());
     match body["messaging_product"].as_str() {
+        Some("whatsapp") if body["status"] == "read" => Json(json!({ "success": true })),
+        None if body["sender_action"].is_string() => {
+            Json(json!({ "recipient_id": body["recipient"]["id"] }))
+        }
         Some("whatsapp") => Json(json!({
             "messaging_product": "whatsapp",
             "contacts": [{ "input": body["to"], "wa_id": body["to"] }],

@@ -77,7 +77,13 @@ impl Meta {
             self.unexplained.succeeded(account, user);
             let id = said.pointer("/messages/0/id").or_else(|| said.get("message_id"));
             let id = id.and_then(Value::as_str).filter(|id| !id.is_empty());
-            return id.map(|id| SentId(id.to_owned())).ok_or_else(|| answer.unexpected().into());
+            // A native payload, such as a sender action, may create no message.
+            let is_confirmed = said["success"] == true || said.get("recipient_id").is_some();
+            return match id {
+                Some(id) => Ok(SentId(id.to_owned())),
+                None if is_confirmed && content.native.is_some() => Ok(SentId::default()),
+                None => Err(answer.unexpected().into()),
+            };
         }
         let code = |at: &str| said.pointer(at).and_then(Value::as_u64).unwrap_or_default();
         if (code("/error/code"), code("/error/error_subcode")) == SENT {

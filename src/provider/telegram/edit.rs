@@ -1,10 +1,10 @@
 //! Changes messages that were sent.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::account::Telegram;
 use super::api::{BotApiError, PATIENCE, send_error};
-use super::send::{call, place};
+use super::send::{call, message_ids, place};
 use crate::content::Content;
 use crate::provider::{Delivery, SendError, SentId};
 
@@ -20,21 +20,15 @@ impl Telegram {
         sent: &SentId,
         content: Option<&Content>,
     ) -> Result<Option<SentId>, SendError> {
-        let message = sent.0.parse::<i64>().ok();
-        let Some(((chat, _), message)) = place(&delivery.chat.chat).zip(message) else {
-            return Ok(None);
-        };
-        let whose = json!({ "chat_id": chat, "message_id": message });
+        let Some((chat, _)) = place(&delivery.chat.chat) else { return Ok(None) };
+        let messages = message_ids(sent);
         let Some(content) = content else {
-            return Ok(self.take_away(&whose).await?.then(|| sent.clone()));
+            return Ok(self.delete_messages(chat, &messages).await?.then(|| sent.clone()));
         };
+        let [message] = messages[..] else { return Ok(None) };
         let (method, mut body) = call(content);
         if method == "sendMessage" && content.native.is_none() {
-            for (name, value) in
-                [("chat_id", &whose["chat_id"]), ("message_id", &whose["message_id"])]
-            {
-                body[name] = value.clone();
-            }
+            (body["chat_id"], body["message_id"]) = (chat.into(), message.into());
             match self.call("editMessageText", &body, PATIENCE).await {
                 Ok(_) => return Ok(Some(sent.clone())),
                 Err(BotApiError::Said { said, .. }) if said.contains(SAME) => {
@@ -47,9 +41,14 @@ impl Telegram {
         Ok(None)
     }
 
-    /// Whether the message is gone. Telegram keeps what is older than two days.
-    async fn take_away(&self, whose: &Value) -> Result<bool, SendError> {
-        match self.call("deleteMessage", whose, PATIENCE).await {
+    /// Returns whether the messages were deleted. Telegram does not delete messages older than two days.
+    async fn delete_messages(&self, chat: i64, messages: &[i64]) -> Result<bool, SendError> {
+        let (method, body) = match messages {
+            [] => return Ok(false),
+            [message] => ("deleteMessage", json!({ "chat_id": chat, "message_id": message })),
+            _ => ("deleteMessages", json!({ "chat_id": chat, "message_ids": messages })),
+        };
+        match self.call(method, &body, PATIENCE).await {
             Ok(_) => Ok(true),
             Err(BotApiError::Said { code: 400, .. }) => Ok(false),
             Err(fault) => Err(send_error(fault)),

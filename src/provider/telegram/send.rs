@@ -8,7 +8,7 @@ use super::reaction;
 use super::rules::TelegramRules;
 use super::topic::Topic;
 use crate::content::{Bound, Button, Content, Kind, Media, MediaKind, Platform, Run, Unit};
-use crate::provider::api_client::{Form, UnexpectedResponse};
+use crate::provider::api_client::Form;
 use crate::provider::{Delivery, Gesture, SendError, SentId};
 use crate::types::Message;
 
@@ -70,11 +70,7 @@ impl Telegram {
             Some(link) => self.send_to(chat, topic, &link).await,
             None => sent,
         };
-        let message = sent.map_err(send_error)?;
-        match message.get("message_id").and_then(Value::as_i64) {
-            Some(id) => Ok(SentId(id.to_string())),
-            None => Err(UnexpectedResponse::new("the response contains no message id").into()),
-        }
+        Ok(sent_id(&sent.map_err(send_error)?))
     }
 
     /// Shows that the bot writes, or puts an emoji to a message. Telegram's bots do not say what they read.
@@ -127,6 +123,20 @@ impl Telegram {
             None => self.call(&method, &body, PATIENCE).await,
         }
     }
+}
+
+/// Returns the ids of the messages in a call's result, separated by commas.
+///
+/// A native call can create several messages, such as an album, or none, such as a ban.
+fn sent_id(result: &Value) -> SentId {
+    let messages = result.as_array().map_or(std::slice::from_ref(result), Vec::as_slice);
+    let ids = messages.iter().filter_map(|message| message["message_id"].as_i64());
+    SentId(ids.map(|id| id.to_string()).collect::<Vec<_>>().join(","))
+}
+
+/// Returns the message ids that [`sent_id`] has joined.
+pub(super) fn message_ids(sent: &SentId) -> Vec<i64> {
+    sent.0.split(',').filter_map(|id| id.parse().ok()).collect()
 }
 
 /// Returns a document as a link in its caption, if Telegram rejected its URL and its type is unknown.
