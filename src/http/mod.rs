@@ -38,6 +38,7 @@ pub mod webchat;
 mod body;
 mod error;
 mod outage;
+mod provider_routes;
 mod remote;
 mod response_budget;
 mod seldom;

@@ -9,19 +9,20 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{RawPathParams, Request, State};
-use axum::http::{HeaderName, HeaderValue, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use axum::routing::any;
 use futures_util::{StreamExt, stream};
 
 use super::body::BodyBudget;
 use super::error::ApiError;
 use super::gate::Gate;
+pub use super::provider_routes::WEBHOOKS_IN_FLIGHT_MAX;
+use super::provider_routes::respond;
 use super::response_budget::ResponseBudget;
 use super::slow_bodies::SlowBodies;
 use super::{body, descriptors, outage, signals, webchat as chat_page};
 use crate::bot::Bot;
-use crate::provider::{ChatAccess, Link, Webhook, WebhookRequest, WebhookResponse, webchat};
+use crate::provider::{ChatAccess, Link, Webhook, WebhookRequest, webchat};
 use crate::store::Store;
 use crate::trace;
 
@@ -95,10 +96,6 @@ pub const WEBHOOK_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The memory for webhook bodies under way that are larger than most. Media come as links, so a
 /// provider needs little of it.
 const LARGE_BODIES_BYTES_MAX: usize = 64 * 1024 * 1024;
-
-/// The maximum number of webhook requests in flight. Further requests receive 503, so that the
-/// platform retries them.
-pub const WEBHOOKS_IN_FLIGHT_MAX: usize = 2_048;
 
 /// A bot's webhooks and their dependencies.
 pub struct Webhooks {
@@ -182,21 +179,6 @@ async fn handle(
     let first = stream::iter([Ok(unread.charge(std::mem::take(&mut answer.body))?)]);
     let body = axum::body::Body::from_stream(first.chain(unread.clone().stream(rest)));
     Ok(respond(answer)?.map(|_| body))
-}
-
-/// Converts a provider's response.
-pub(super) fn respond(answer: WebhookResponse) -> Result<Response, ApiError> {
-    let status = StatusCode::from_u16(answer.status).map_err(|_| ApiError::Defect)?;
-    let mut response = (status, answer.body).into_response();
-    let headers = response.headers_mut();
-    // Bytes have a content type of their own here; the provider says what it is, or nothing.
-    headers.remove(axum::http::header::CONTENT_TYPE);
-    for (name, value) in answer.headers {
-        let name = HeaderName::try_from(name).map_err(|_| ApiError::Defect)?;
-        let value = HeaderValue::try_from(value).map_err(|_| ApiError::Defect)?;
-        headers.append(name, value);
-    }
-    Ok(response)
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::error::ApiError;
 use super::gate::Gate;
-use super::public::respond;
+use super::provider_routes::respond;
 use super::{body, outage};
 use crate::bot::{Bot, BotHandle, SignalError};
 use crate::provider::json::mended;

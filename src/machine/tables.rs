@@ -129,6 +129,14 @@ impl<'de> Deserialize<'de> for Payload {
     }
 }
 
+/// The takeover wait that a session has recorded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TakeoverWait {
+    pub(super) seq: u64,
+    /// 0 if the session has opted out again.
+    pub(super) wait_ms: u64,
+}
+
 /// A journaled message that was being handled when a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Interrupted {
@@ -387,7 +395,7 @@ tables! {
     /// The protocol version of each namespace, once it is above the lowest.
     30 namespace_levels: Table<PrefixId, u32>, 1;
     /// The takeover wait of each live replica that has recorded one.
-    31 takeovers: SortedTable<Incarnation, super::takeovers::TakeoverWait>, 1;
+    31 takeovers: SortedTable<Incarnation, TakeoverWait>, 1;
 }
 
 impl Tables {

@@ -3,20 +3,11 @@
 //! A replica opts in by recording its *wait*, which is the lifetime of its permits. Permits are not part of the state. The
 //! leader tracks them, and proposes a takeover when the last one has certainly ended.
 
-use serde::{Deserialize, Serialize};
-
 use super::command::{Batch, Command, SessionKind};
 use super::reply::{Effect, EndReason, Reply};
 use super::state::Machine;
+use super::tables::TakeoverWait;
 use crate::types::Incarnation;
-
-/// The wait that a session has recorded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TakeoverWait {
-    seq: u64,
-    /// 0 if the session has opted out again.
-    wait_ms: u64,
-}
 
 impl Batch {
     /// Disarms the takeovers that were decided in a term other than that of this batch's log entry. A later leader may

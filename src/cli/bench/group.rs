@@ -459,7 +459,7 @@ impl Group {
 
     #[cfg(not(target_os = "linux"))]
     pub(crate) async fn reboot(&mut self, _node: usize) -> Result<View, Failure> {
-        Err(super::needs_linux())
+        Err(needs_linux())
     }
 
     /// Starts a node whose process was killed, without waiting for what its supervisor has to tell.
@@ -529,4 +529,11 @@ impl Group {
 /// What a node is called.
 fn name(node: usize) -> String {
     format!("n{}", node + 1)
+}
+
+/// Returns the error for a benchmark on another operating system.
+pub(super) fn needs_linux() -> Failure {
+    Failure::Forbidden(
+        "`bench` runs only on Linux; use a Linux machine, virtual machine or container".to_owned(),
+    )
 }

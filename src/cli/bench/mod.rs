@@ -55,7 +55,7 @@ pub(crate) fn bench(
     what: &Measurement,
 ) -> Result<(), Failure> {
     if !crate::platform::current().supports_benchmarks() {
-        return Err(needs_linux());
+        return Err(group::needs_linux());
     }
     match what {
         Measurement::Member(args) => member::run(settings, layers, args),
@@ -81,12 +81,6 @@ pub(crate) fn bench(
             as_a_node(embedded::size::run(&program()?, settings.tls, args), &args.output)
         }
     }
-}
-
-fn needs_linux() -> Failure {
-    Failure::Forbidden(
-        "`bench` runs only on Linux; use a Linux machine, virtual machine or container".to_owned(),
-    )
 }
 
 /// Measures with a node in this process, on the runtime that `run` has.

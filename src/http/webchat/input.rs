@@ -22,7 +22,7 @@ use crate::content::{MediaKind, Received, mime_of};
 use crate::http::body::{self, BodyBudget};
 use crate::http::error::ApiError;
 use crate::http::gate::Gate;
-use crate::http::public::{WEBHOOKS_IN_FLIGHT_MAX, respond};
+use crate::http::provider_routes::{WEBHOOKS_IN_FLIGHT_MAX, respond};
 use crate::http::slow_bodies::SlowBodies;
 use crate::http::{descriptors, outage};
 use crate::provider::webchat::{CHANNEL, Grant, visitor};

@@ -277,7 +277,7 @@ async fn events(
     key.check()?;
     let credentials = (&headers, token.as_deref());
     if let Err(response) = input::authorize(&*chat.store, chat.access, credentials, &key).await {
-        return super::public::respond(response);
+        return super::provider_routes::respond(response);
     }
     let resumed = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
     let after = resumed.map_or(after, |resumed: u64| resumed.max(after));

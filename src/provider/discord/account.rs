@@ -1,5 +1,6 @@
 //! The bot's account at Discord and its settings.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +44,8 @@ pub struct Discord {
     pub(crate) client: ApiClient,
     pub(crate) limits: Arc<Limits>,
     pub(crate) interactions: Arc<Interactions>,
-    pub(crate) roles: Arc<super::mentions::Roles>,
+    /// For each role that has been mentioned, whether it is the bot's. A role never changes its bot.
+    pub(crate) roles: Arc<Mutex<HashMap<String, bool>>>,
     /// The link of the last run, for what is sent.
     pub(crate) link: Arc<Mutex<Option<Link>>>,
     /// The intents that Discord rejected with a close code that forbids reconnecting, and the reason.

@@ -3,13 +3,11 @@
 //! Discord creates a role with the bot's name, and users often pick that role instead of the bot. A message names only
 //! the role's id. A resumed session receives no list of roles, so the provider requests it when it meets a new id.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use hyper::Method;
-use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::account::Discord;
@@ -21,9 +19,6 @@ use crate::types::Message;
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The number of roles that are cached.
 const ROLES_MAX: usize = 16_384;
-
-/// For each role that has been mentioned, whether it is the bot's. A role never changes its bot.
-pub(crate) type Roles = Mutex<HashMap<String, bool>>;
 
 impl Discord {
     /// Returns the bot's user id, which is the first part of its token.

@@ -17,6 +17,9 @@ use crate::provider::link::Link;
 use crate::provider::{DeliverError, RowOwner, StoredRows};
 use crate::types::ChatKey;
 
+/// What the name of a WhatsApp group begins with, where users are named.
+pub(crate) const GROUP: &str = "group:";
+
 /// How long an id is known after its chat had a new name last.
 const REMEMBERED: Duration = Duration::from_secs(3 * 365 * 24 * 3_600);
 /// Ids that a replica remembers.
@@ -157,7 +160,7 @@ impl Meta {
     /// What came under an id goes to the chat that has the other name; in groups, to the participant's.
     fn rename(&self, batch: &mut Batch, account: &str, user: &str, name: &str) {
         let (from, to) = (self.chat(account, user), self.chat(account, name));
-        let groups = format!("{account}/{}", super::send::GROUP);
+        let groups = format!("{account}/{GROUP}");
         let renamed = |chat: &mut ChatKey| {
             if *chat == from {
                 *chat = to.clone();

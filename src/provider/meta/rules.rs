@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use super::Surface;
-use super::send::GROUP;
+use super::identity::GROUP;
 use crate::content::{
     Bound, Button, ContentError, List, Media, MediaKind, Platform, Rules, Template, Unit,
 };

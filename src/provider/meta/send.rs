@@ -5,13 +5,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::Surface;
+use super::identity::GROUP;
 use super::rules::{BUTTON, DESCRIPTION, InstagramRules, MessengerRules, TITLE, WhatsAppRules};
 use crate::content::{Button, Content, Kind, List, Media, MediaKind, Platform, Section, Unit};
 use crate::provider::{Delivery, Gesture, format};
 use crate::types::Message;
-
-/// What the name of a WhatsApp group begins with, where users are named.
-pub(crate) const GROUP: &str = "group:";
 
 /// WhatsApp shows a typing indicator for 25 seconds, and Messenger and Instagram for 20.
 const TYPING_INTERVAL: Duration = Duration::from_secs(15);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::identity::{Identity, Other};
+use super::identity::{GROUP, Identity, Other};
 use super::unpack::{Unpacking, at_ms, list, text};
 use crate::content::{Choice, Contact, File, Location, MediaKind, Received};
 use crate::provider::receipt::{Receipt, ReceiptState};
@@ -96,7 +96,7 @@ impl Unpacking<'_> {
         let chat = match text(message, "group_id") {
             // Answered there, and not in private.
             Some(group) => {
-                let group = format!("{}{group}", super::send::GROUP);
+                let group = format!("{GROUP}{group}");
                 self.meta.chat(account, &group).participant(sender)
             }
             None => self.meta.chat(account, sender),
