@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::circles::Imports;
-use super::{MAP, crate_paths, library, names, root, table};
+use super::{MAP, library, names, root, table};
 
 /// Returns the folder or file directly under `bot` that contains this module.
 fn part_of(module: &[String]) -> Option<&str> {
@@ -18,17 +18,6 @@ fn upward_imports(files: &[(String, String)], layers: &BTreeMap<String, usize>) 
         let Some(from) = part_of(module) else { continue };
         for to in needs.iter().filter_map(|needed| part_of(needed)) {
             imports.insert((module.join("/"), from.to_owned(), to.to_owned()));
-        }
-    }
-    for (path, code) in files {
-        let path = path.trim_end_matches(".rs").trim_end_matches("/mod");
-        let module: Vec<String> = path.split('/').map(str::to_owned).collect();
-        let Some(from) = part_of(&module).filter(|_| module.len() > 1) else { continue };
-        // Rewrites the paths as if `bot` were the crate root.
-        let code = code.replace("crate::", "root::").replace("root::bot::", "crate::");
-        let code = code.replace(&"super::".repeat(module.len() - 1), "crate::");
-        for to in crate_paths(&code).into_iter().filter(|to| layers.contains_key(to)) {
-            imports.insert((path.to_owned(), from.to_owned(), to));
         }
     }
     let layer = |part: &str| layers.get(part).unwrap_or_else(|| panic!("{MAP} lacks bot/{part}"));

@@ -2,6 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use syn::buffer::{Cursor, TokenBuffer};
+use syn::visit::{self, Visit};
+use syn::{Ident, UseTree, Visibility};
+
 /// A module's path below the crate; the crate's own is empty.
 type Module = Vec<String>;
 
@@ -26,29 +30,18 @@ fn module_of(path: &str) -> Module {
     }
 }
 
-/// `a::{b, c::{d, e}}` → `a::b`, `a::c::d`, `a::c::e`; new names are left out.
-fn expand(tree: &str, into: &mut Vec<String>) {
-    let tree = tree.trim();
-    let Some((before, inside)) = tree.split_once('{') else {
-        let path = tree.split(" as ").next().unwrap_or_default().trim();
-        let path = path.strip_suffix("::self").unwrap_or(path);
-        return into.push(path.to_owned());
+/// Returns the names that a `use` tree declares, each with its path.
+fn expand(tree: &UseTree, prefix: &[String]) -> Vec<(String, Module)> {
+    let with = |last: &Ident| -> Module {
+        let is_prefix = last == "self" && !prefix.is_empty();
+        prefix.iter().cloned().chain((!is_prefix).then(|| last.to_string())).collect()
     };
-    let inside = &inside[..inside.rfind('}').unwrap_or(inside.len())];
-    let (mut depth, mut from) = (0, 0);
-    for (at, c) in inside.char_indices().chain([(inside.len(), ',')]) {
-        match c {
-            '{' => depth += 1,
-            '}' => depth -= 1,
-            ',' if depth == 0 => {
-                let part = inside[from..at].trim();
-                if !part.is_empty() {
-                    expand(&format!("{before}{part}"), into);
-                }
-                from = at + 1;
-            }
-            _ => {}
-        }
+    match tree {
+        UseTree::Path(path) => expand(&path.tree, &with(&path.ident)),
+        UseTree::Group(group) => group.items.iter().flat_map(|item| expand(item, prefix)).collect(),
+        UseTree::Name(name) => vec![(with(&name.ident).pop().unwrap(), with(&name.ident))],
+        UseTree::Rename(name) => vec![(name.rename.to_string(), with(&name.ident))],
+        UseTree::Glob(_) => vec![("*".to_owned(), prefix.to_vec())],
     }
 }
 
@@ -124,57 +117,106 @@ impl Imports {
 
 impl File {
     fn read(own: &Module, code: &str, known: &BTreeSet<Module>) -> Self {
-        let absolute = |path: &str| -> Option<Module> {
-            let mut parts = path.split("::").map(str::to_owned).peekable();
-            let mut base = match parts.peek()?.as_str() {
-                "crate" => Module::new(),
-                "self" => own.clone(),
-                "super" => {
-                    let mut base = own.clone();
-                    while parts.next_if(|part| part == "super").is_some() {
-                        base.pop();
-                    }
-                    base.extend(parts);
-                    return Some(base);
-                }
-                first => {
-                    let child: Module = own.iter().cloned().chain([first.to_owned()]).collect();
-                    if !known.contains(&child) {
-                        return None;
-                    }
-                    let mut path = own.clone();
-                    path.extend(parts);
-                    return Some(path);
-                }
-            };
-            parts.next();
-            base.extend(parts);
-            Some(base)
-        };
-        let mut file = Self::default();
-        for statement in code.split(';') {
-            let words = statement.rsplit('\n').collect::<Vec<_>>();
-            let Some(line) = words.iter().rposition(|line| {
-                let line = line.trim_start();
-                line.starts_with("use ") || line.starts_with("pub") && line.contains(" use ")
-            }) else {
-                continue;
-            };
-            let text: Vec<&str> = words[..=line].iter().rev().copied().collect();
-            let text = text.join(" ");
-            let Some((before, tree)) = text.split_once("use ") else { continue };
-            let mut paths = Vec::new();
-            expand(tree, &mut paths);
-            for path in paths.iter().filter_map(|path| absolute(path)) {
-                match before.trim().is_empty() {
-                    true => file.needs.push(path),
-                    // Passed on: whoever asks for it here needs the file it is from.
-                    false => drop(path.last().cloned().map(|name| file.exports.insert(name, path))),
-                }
+        let syntax = syn::parse_file(code)
+            .unwrap_or_else(|error| panic!("failed to parse {}: {error}", own.join("/")));
+        let mut reader =
+            Reader { known, module: own.clone(), imported: BTreeMap::new(), file: Self::default() };
+        reader.visit_file(&syntax);
+        reader.file
+    }
+}
+
+/// Collects the paths of one file: in `use` items, in code and in macros.
+struct Reader<'a> {
+    known: &'a BTreeSet<Module>,
+    /// The current module, which can be an inline module of the file.
+    module: Module,
+    /// The names that the `use` items so far have declared.
+    imported: BTreeMap<String, Module>,
+    file: File,
+}
+
+impl Reader<'_> {
+    /// Returns the path from the crate root, or `None` for a local name or another crate.
+    fn absolute(&self, path: &[String]) -> Option<Module> {
+        let (first, rest) = path.split_first()?;
+        let child = [&self.module, &path[..1]].concat();
+        Some(match first.as_str() {
+            "crate" => rest.to_vec(),
+            "self" => [&self.module, rest].concat(),
+            "super" => {
+                let up = path.iter().take_while(|part| *part == "super").count();
+                [&self.module[..self.module.len().checked_sub(up)?], &path[up..]].concat()
+            }
+            _ if self.known.contains(&child) => [&child, rest].concat(),
+            _ => [self.imported.get(first)?, rest].concat(),
+        })
+    }
+
+    fn add_inline(&mut self, path: &[String]) {
+        // A single name can be a variable that is named like a module.
+        if path.len() > 1 {
+            self.file.needs.extend(self.absolute(path));
+        }
+    }
+
+    /// Finds paths among a macro's tokens, which do not have to be valid Rust.
+    fn scan(&mut self, mut cursor: Cursor<'_>) {
+        while let Some((_, next)) = cursor.token_tree() {
+            if let Some((inside, ..)) = cursor.any_group() {
+                self.scan(inside);
+            }
+            let (mut path, mut segment) = (Vec::new(), cursor.ident());
+            cursor = next;
+            while let Some((name, rest)) = segment {
+                path.push(name.to_string());
+                cursor = rest;
+                segment = after_colon(rest).and_then(after_colon).and_then(Cursor::ident);
+            }
+            self.add_inline(&path);
+        }
+    }
+}
+
+fn after_colon(cursor: Cursor<'_>) -> Option<Cursor<'_>> {
+    cursor.punct().filter(|(punct, _)| punct.as_char() == ':').map(|(_, rest)| rest)
+}
+
+impl Visit<'_> for Reader<'_> {
+    fn visit_item_use(&mut self, item: &syn::ItemUse) {
+        for (name, path) in expand(&item.tree, &[]) {
+            let Some(path) = self.absolute(&path) else { continue };
+            if matches!(item.vis, Visibility::Inherited) {
+                self.imported.insert(name, path.clone());
+                self.file.needs.push(path);
+            } else {
+                // The user of a re-export depends on the file that defines the item.
+                self.file.exports.insert(name, path);
             }
         }
-        file
     }
+
+    fn visit_item_mod(&mut self, item: &syn::ItemMod) {
+        self.module.push(item.ident.to_string());
+        visit::visit_item_mod(self, item);
+        self.module.pop();
+    }
+
+    fn visit_path(&mut self, path: &syn::Path) {
+        if path.leading_colon.is_none() {
+            let names: Module = path.segments.iter().map(|part| part.ident.to_string()).collect();
+            self.add_inline(&names);
+        }
+        visit::visit_path(self, path);
+    }
+
+    fn visit_macro(&mut self, call: &syn::Macro) {
+        self.visit_path(&call.path);
+        self.scan(TokenBuffer::new2(call.tokens.clone()).begin());
+    }
+
+    // `pub(in crate::a)` does not depend on `a`.
+    fn visit_visibility(&mut self, _: &Visibility) {}
 }
 
 #[test]
@@ -187,4 +229,37 @@ fn circles_are_found_through_other_names() {
     ];
     let circles = Imports::read(sources.iter().copied()).circles();
     assert_eq!(circles, [["a/b", "c"]]);
+}
+
+/// Returns whether this code in `a/b.rs` closes a cycle with `a/c.rs`, which imports that file.
+fn closes_cycle(code: &str) -> bool {
+    let sources =
+        [("a/mod.rs", "pub use c::C as D;"), ("a/b.rs", code), ("a/c.rs", "use super::b::B;")];
+    Imports::read(sources.iter().copied()).circles() == [["a/b", "a/c"]]
+}
+
+#[test]
+fn planted_cycles_are_found_through_inline_paths() {
+    for code in [
+        "struct B(Vec<super::c::C>);",
+        "fn f() { crate::a::c::g() }",
+        "impl super::D for B {}",
+        "use crate::a; fn f(_: a::D) {}",
+        "mod inner { type T = super::super::c::C; }",
+        "tables! { 1 rows: Table<(u8, super::c::C)>; }",
+        "macro_rules! m { () => { $crate::a::c::g() } }",
+    ] {
+        assert!(closes_cycle(code), "{code}");
+    }
+}
+
+#[test]
+fn strings_and_unrelated_paths_close_no_cycle() {
+    for code in [
+        r#"fn f() { println!("super::c::C") }"#,
+        "struct B(other::a::c::C);",
+        "mod inner { type T = super::c::C; }",
+    ] {
+        assert!(!closes_cycle(code), "{code}");
+    }
 }
