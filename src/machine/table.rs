@@ -165,8 +165,10 @@ impl<K: Ord + Hash + Clone, V: Clone, S: ShardMap<K, V>> Table<K, V, S> {
 
     #[cold]
     fn place_all(&mut self, shards: &Shards<S>) {
-        for (key, record) in shards.iter().flat_map(|shard| shard.map.all()) {
-            self.place(self.hasher.hash_one(key), key.clone(), record.clone());
+        for shard in shards.iter() {
+            for (key, record) in shard.map.all() {
+                self.place(self.hasher.hash_one(key), key.clone(), record.clone());
+            }
         }
     }
 
@@ -385,51 +387,68 @@ impl<K: Ord + Serialize, V: Serialize, S: ShardMap<K, V>> FrozenTable<K, V, S> {
         self.len
     }
 
-    fn entries(&self) -> impl Iterator<Item = (&K, &V)> {
-        let shards = self.groups.iter().flat_map(|group| group.iter());
-        shards.flat_map(|shard| shard.map.all()).map(|(key, record)| (key, &record.value))
-    }
-
     /// Its records in key order.
     pub(crate) fn records(&self, tag: u8) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> + '_ {
-        let entries = self.entries().map(|(key, value)| (key, Some(value)));
-        let sorted = sorted(entries.collect());
-        sorted.filter_map(move |(key, value)| Some((record_key(tag, key), encode(value?))))
+        let entries = changed_since::<K, V, S>(&self.groups, LOADED);
+        sorted(entries).filter_map(move |(key, value)| Some((record_key(tag, key), encode(value?))))
     }
 
     /// The hash of its records.
     pub(crate) fn hash(&self, tag: u8) -> u64 {
-        let of_record = |(key, record): (&K, &Record<V>)| {
-            digest::of_record(&record_key(tag, key), &encode(&record.value))
+        let of_map = |map: &S| {
+            let mut sum = 0u64;
+            for (key, record) in map.all() {
+                let hash = digest::of_record(&record_key(tag, key), &encode(&record.value));
+                sum = sum.wrapping_add(hash);
+            }
+            sum
         };
-        let of_map = |map: &S| map.all().map(of_record).fold(0, u64::wrapping_add);
-        let shards = self.groups.iter().flat_map(|group| group.iter());
-        shards
-            .map(|shard| *shard.hash.get_or_init(|| of_map(&shard.map)))
-            .fold(0, u64::wrapping_add)
+        let mut sum = 0u64;
+        for group in &self.groups {
+            for shard in group.iter() {
+                sum = sum.wrapping_add(*shard.hash.get_or_init(|| of_map(&shard.map)));
+            }
+        }
+        sum
     }
 }
 
 impl<K: Ord + Serialize, V: Serialize, S: ShardMap<K, V>> SavePointTable<K, V, S> {
-    fn written(&self) -> impl Iterator<Item = (&K, Option<&V>)> {
-        let shards = self.groups.iter().flat_map(|group| group.iter());
-        let records = shards.filter(|shard| shard.changed == self.epoch);
-        let records = records.flat_map(|shard| shard.map.all());
-        records
-            .filter(|(_, record)| record.changed == self.epoch)
-            .map(|(key, record)| (key, Some(&record.value)))
-    }
-
     /// Records that changed, in key order: so the database reads and writes each of its pages once.
     pub(crate) fn records(&self, tag: u8) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> + '_ {
-        let removed = self.removed.iter().map(|key| (key, None));
-        let sorted = sorted(self.written().chain(removed).collect());
-        sorted.map(move |(key, value)| (record_key(tag, key), value.map(encode)))
+        let mut records = changed_since::<K, V, S>(&self.groups, self.epoch);
+        for key in &self.removed {
+            records.push((key, None));
+        }
+        sorted(records).map(move |(key, value)| (record_key(tag, key), value.map(encode)))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.removed.is_empty() && self.written().next().is_none()
+        self.removed.is_empty() && changed_since::<K, V, S>(&self.groups, self.epoch).is_empty()
     }
+}
+
+/// Returns the records that changed in `epoch` or later.
+///
+/// This is compiled for each table, and nested iterator adapters would generate many times more code than loops.
+fn changed_since<K, V, S: ShardMap<K, V>>(
+    groups: &[Shards<S>],
+    epoch: Epoch,
+) -> Vec<(&K, Option<&V>)> {
+    let mut records = Vec::new();
+    for group in groups {
+        for shard in group.iter() {
+            if shard.changed < epoch {
+                continue;
+            }
+            for (key, record) in shard.map.all() {
+                if record.changed >= epoch {
+                    records.push((key, Some(&record.value)));
+                }
+            }
+        }
+    }
+    records
 }
 
 /// In key order. Of a key that went and came again, the value stays.
@@ -530,6 +549,6 @@ mod tests {
         assert_eq!(copied.count(), 1);
         let shards = groups().flat_map(|(group, held)| group.live.iter().zip(held.iter()));
         assert_eq!(shards.filter(|(live, held)| !Arc::ptr_eq(live, held)).count(), 1);
-        assert_eq!(held.entries().find(|(key, _)| **key == 7), Some((&7, &0)));
+        assert!(changed_since::<u32, u32, _>(&held.groups, LOADED).contains(&(&7, Some(&0))));
     }
 }
