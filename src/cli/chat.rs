@@ -132,7 +132,7 @@ pub(crate) fn chat(
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime
         .map_err(|error| Failure::Other(format!("cannot start the async runtime: {error}")))?;
-    let done = runtime.block_on(talk(flows, settings, handler));
+    let done = crate::task::block_on(&runtime, talk(flows, settings, handler));
     // The thread that reads the terminal has no other end.
     runtime.shutdown_background();
     done

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -155,48 +156,53 @@ impl Client {
         }
     }
 
-    async fn call(
-        &self,
+    fn call<'a>(
+        &'a self,
         method: reqwest::Method,
-        path: &str,
+        path: &'a str,
         body: Option<Value>,
         within: Duration,
-    ) -> Result<Value, Failure> {
-        let url = format!("http://{}{path}", self.address);
-        let mut request =
-            tls::requests().request(method, &url).bearer_auth(self.secret.reveal()).timeout(within);
-        if let Some(body) = body {
-            request = request.json(&body);
-        }
-        let answer = self.http.send(request).await.map_err(|error| self.unreached(&error))?;
-        let status = answer.status();
-        let text = answer.text().await.map_err(|error| self.unreached(&error.into()))?;
-        let value: Value = serde_json::from_str(&text).unwrap_or(Value::Null);
-        if status.is_success() && value.is_object() {
-            return Ok(value);
-        }
-        if status.is_success() || status.is_redirection() {
-            return Err(Failure::Refused(format!(
-                "the server at {} is not a node's cluster listener (status {}); check --cluster",
-                self.address,
-                status.as_u16()
-            )));
-        }
-        let why = value["message"].as_str().map_or_else(|| text.trim().to_owned(), str::to_owned);
-        let line = format!("{} returned {}: {why}", self.address, status.as_u16());
-        Err(match status.as_u16() {
-            403 if value["error"] == "tls_required" => Failure::Refused(format!(
-                "{line}; `tls` is off for this command: remove that setting or pass --tls require"
-            )),
-            401 | 403 => Failure::Refused(format!(
-                "{line}; pass the cluster secret with --secret-file, or the directory that \
-                 contains it with --dir"
-            )),
-            503 if matches!(value["error"].as_str(), Some("no_quorum" | "not_leader")) => {
-                Failure::Leaderless(line)
+    ) -> BoxFuture<'a, Result<Value, Failure>> {
+        Box::pin(async move {
+            let url = format!("http://{}{path}", self.address);
+            let mut request = tls::requests()
+                .request(method, &url)
+                .bearer_auth(self.secret.reveal())
+                .timeout(within);
+            if let Some(body) = body {
+                request = request.json(&body);
             }
-            503 | 504 => Failure::NoAnswer(line),
-            _ => Failure::Refused(line),
+            let answer = self.http.send(request).await.map_err(|error| self.unreached(&error))?;
+            let status = answer.status();
+            let text = answer.text().await.map_err(|error| self.unreached(&error.into()))?;
+            let value: Value = serde_json::from_str(&text).unwrap_or(Value::Null);
+            if status.is_success() && value.is_object() {
+                return Ok(value);
+            }
+            if status.is_success() || status.is_redirection() {
+                return Err(Failure::Refused(format!(
+                    "the server at {} is not a node's cluster listener (status {}); check --cluster",
+                    self.address,
+                    status.as_u16()
+                )));
+            }
+            let why =
+                value["message"].as_str().map_or_else(|| text.trim().to_owned(), str::to_owned);
+            let line = format!("{} returned {}: {why}", self.address, status.as_u16());
+            Err(match status.as_u16() {
+                403 if value["error"] == "tls_required" => Failure::Refused(format!(
+                    "{line}; `tls` is off for this command: remove that setting or pass --tls require"
+                )),
+                401 | 403 => Failure::Refused(format!(
+                    "{line}; pass the cluster secret with --secret-file, or the directory that \
+                 contains it with --dir"
+                )),
+                503 if matches!(value["error"].as_str(), Some("no_quorum" | "not_leader")) => {
+                    Failure::Leaderless(line)
+                }
+                503 | 504 => Failure::NoAnswer(line),
+                _ => Failure::Refused(line),
+            })
         })
     }
 

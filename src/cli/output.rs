@@ -3,19 +3,15 @@
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use futures_util::FutureExt;
-
 use super::failure::Failure;
 
 /// Runs one call and prints what it answers.
 pub(crate) fn call(work: impl Future<Output = Result<String, Failure>>) -> Result<(), Failure> {
-    // One type for all verbs, so the runtime's code is compiled once.
-    let work = work.boxed_local();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|error| Failure::Other(format!("cannot start the async runtime: {error}")))?;
-    say(runtime.block_on(work)?.trim_end());
+    say(crate::task::block_on(&runtime, work)?.trim_end());
     Ok(())
 }
 

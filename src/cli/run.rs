@@ -57,7 +57,7 @@ pub(crate) fn run(
     supervise::attach().map_err(|error| Failure::Other(error.to_string()))?;
     http::descriptors::raise().map_err(|error| Failure::Other(error.to_string()))?;
     let runtime = runtime()?;
-    let done = runtime.block_on(life(settings, layers, flows, program));
+    let done = crate::task::block_on(&runtime, life(settings, layers, flows, program));
     // What still blocks on a disk is not waited for: everything acknowledged is synced.
     runtime.shutdown_timeout(Duration::from_secs(1));
     done

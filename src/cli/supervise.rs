@@ -48,7 +48,7 @@ pub(crate) fn supervise(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime
         .map_err(|error| Failure::Other(format!("cannot start the async runtime: {error}")))?;
-    runtime.block_on(watch_over(options, own_name))
+    crate::task::block_on(&runtime, watch_over(options, own_name))
 }
 
 async fn watch_over(options: Options, own_name: &str) -> Result<(), Failure> {

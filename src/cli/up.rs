@@ -101,7 +101,10 @@ pub(crate) fn up(
     let runtime = runtime
         .map_err(|error| Failure::Other(format!("cannot start the async runtime: {error}")))?;
     let banner = || banner(settings, own, &forwarded);
-    runtime.block_on(watch_over(settings, &plans, &clients, options, &variables, &own.name, banner))
+    crate::task::block_on(
+        &runtime,
+        watch_over(settings, &plans, &clients, options, &variables, &own.name, banner),
+    )
 }
 
 fn plan(settings: &Settings) -> Result<Vec<Plan>, Failure> {

@@ -43,7 +43,7 @@ mod seeded {
             T: Future + OptionalSend + 'static,
             T::Output: OptionalSend + 'static,
         {
-            TokioRuntime::spawn(future)
+            TokioRuntime::spawn(future.boxed())
         }
 
         fn sleep(duration: Duration) -> Self::Sleep {

@@ -138,18 +138,25 @@ impl Client {
     }
 
     /// As [`Client::send`].
-    pub(crate) async fn execute(&self, request: reqwest::Request) -> Result<Response, Error> {
-        let until = request.timeout().map(|within| Instant::now() + *within);
-        let answer = self.pool.request(Request::try_from(request)?);
-        let answer = match until {
-            Some(until) => timeout_at(until, answer).await.map_err(|_| Error::Timeout)??,
-            None => answer.await?,
-        };
-        let answer = answer.map(|body| match until {
-            Some(until) => reqwest::Body::wrap(Timed { body, over: Box::pin(sleep_until(until)) }),
-            None => reqwest::Body::wrap(body),
-        });
-        Ok(answer.into())
+    pub(crate) fn execute(
+        &self,
+        request: reqwest::Request,
+    ) -> BoxFuture<'_, Result<Response, Error>> {
+        Box::pin(async move {
+            let until = request.timeout().map(|within| Instant::now() + *within);
+            let answer = self.pool.request(Request::try_from(request)?);
+            let answer = match until {
+                Some(until) => timeout_at(until, answer).await.map_err(|_| Error::Timeout)??,
+                None => answer.await?,
+            };
+            let answer = answer.map(|body| match until {
+                Some(until) => {
+                    reqwest::Body::wrap(Timed { body, over: Box::pin(sleep_until(until)) })
+                }
+                None => reqwest::Body::wrap(body),
+            });
+            Ok(answer.into())
+        })
     }
 }
 

@@ -97,7 +97,8 @@ fn in_parallel(
     measuring: impl Future<Output = Result<Report, Failure>>,
     output: &OutputArgs,
 ) -> Result<(), Failure> {
-    say(super::run::runtime()?.block_on(measure(measuring, output))?.trim_end());
+    let runtime = super::run::runtime()?;
+    say(crate::task::block_on(&runtime, measure(measuring, output))?.trim_end());
     Ok(())
 }
 

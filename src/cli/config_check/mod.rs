@@ -43,7 +43,8 @@ pub(crate) fn check(
     let runtime = runtime
         .build()
         .map_err(|error| Failure::Other(format!("cannot start the async runtime: {error}")))?;
-    let report = runtime.block_on(validate(settings.clone(), layers, flows, program));
+    let report =
+        crate::task::block_on(&runtime, validate(settings.clone(), layers, flows, program));
     runtime.shutdown_background();
     let report = report?;
     say(&if json { report.to_json() } else { report.to_text() });

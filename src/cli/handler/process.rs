@@ -178,7 +178,7 @@ struct Runner {
 impl Runner {
     fn run_blocking(mut self) {
         match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-            Ok(runtime) => runtime.block_on(self.run()),
+            Ok(runtime) => crate::task::block_on(&runtime, self.run()),
             Err(error) => self.report_start(Err(Failure::Other(format!(
                 "cannot start the async runtime: {error}"
             )))),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::body::Bytes as Body;
 use axum::extract::State;
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -85,22 +86,31 @@ impl From<PeerError> for BlobError {
     }
 }
 
-async fn ask(
-    member: &Member,
+fn ask<'a>(
+    member: &'a Member,
     peer: NodeId,
-    question: &BlobQuestion,
-) -> Result<BlobAnswer, PeerError> {
-    let unknown = || BlobError::new(format!("the address of node {peer} is unknown"));
-    let address = member.address_of(peer).ok_or_else(unknown)?;
-    let asked =
-        member.peers.call(TrafficClass::Snapshot, (peer, &address), PATH, question, PIECE_WITHIN);
-    asked.await.or_else(|error| match error {
-        // Another node has taken over the address, so the member's disk is gone.
-        CallError::Refused { refusal: Refusal::WrongNode { .. }, .. } => Ok(BlobAnswer::No),
-        _ if error.not_executed() || !member.peers.heard_within(peer, PIECE_WITHIN + REACHABLE) => {
-            Err(PeerError::Unreachable(BlobError::new(error)))
-        }
-        _ => Err(PeerError::Failed(BlobError::new(error))),
+    question: &'a BlobQuestion,
+) -> BoxFuture<'a, Result<BlobAnswer, PeerError>> {
+    Box::pin(async move {
+        let unknown = || BlobError::new(format!("the address of node {peer} is unknown"));
+        let address = member.address_of(peer).ok_or_else(unknown)?;
+        let asked = member.peers.call(
+            TrafficClass::Snapshot,
+            (peer, &address),
+            PATH,
+            question,
+            PIECE_WITHIN,
+        );
+        asked.await.or_else(|error| match error {
+            // Another node has taken over the address, so the member's disk is gone.
+            CallError::Refused { refusal: Refusal::WrongNode { .. }, .. } => Ok(BlobAnswer::No),
+            _ if error.not_executed()
+                || !member.peers.heard_within(peer, PIECE_WITHIN + REACHABLE) =>
+            {
+                Err(PeerError::Unreachable(BlobError::new(error)))
+            }
+            _ => Err(PeerError::Failed(BlobError::new(error))),
+        })
     })
 }
 

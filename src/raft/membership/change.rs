@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Precondition};
@@ -354,47 +355,51 @@ pub(crate) async fn leave(
 }
 
 /// Hands leadership to `to`, or to the voter that is furthest, and waits until somebody else leads.
-pub(crate) async fn yield_leader(
+pub(crate) fn yield_leader(
     member: &Member,
     to: Option<NodeId>,
     within: Duration,
-) -> Result<Yielded, MembershipError> {
-    if member.leader() != Leader::Here {
-        return Err(MembershipError::NotLeader);
-    }
-    let from = member.id();
-    let seen = member.membership();
-    let others = voters(&seen).into_iter().filter(|id| *id != from);
-    let fit: Vec<NodeId> = others.filter(|id| member.peers.heard_within(*id, REACHABLE)).collect();
-    let matched = member.data().replication.unwrap_or_default();
-    // Who is about to stop as well would only hand on again.
-    let stays = |id| !member.peers.liveness.is_stopping(id);
-    let furthest = fit.iter().max_by_key(|id| (stays(**id), matched.get(id).copied().flatten()));
-    let to = match to {
-        Some(to) if !seen.membership().voter_ids().any(|id| id == to) => {
-            return Err(MembershipError::UnknownNode { id: to });
-        }
-        Some(to) if to == from || !fit.contains(&to) => {
-            return Err(MembershipError::NoSuccessor { id: from });
-        }
-        Some(to) => to,
-        None => *furthest.ok_or(MembershipError::NoSuccessor { id: from })?,
-    };
-    tracing::info!(from, to, "transferring leadership");
-    let began = member.clock.now();
-    while member.clock.now() - began < within {
-        if member.raft.trigger().transfer_leader(to).await.is_err() {
+) -> BoxFuture<'_, Result<Yielded, MembershipError>> {
+    Box::pin(async move {
+        if member.leader() != Leader::Here {
             return Err(MembershipError::NotLeader);
         }
-        // A successor whose disk does not follow in time drops the request. Meanwhile this node takes
-        // no writes, so it asks again, and does not leave it to the election timer.
-        let again = member.timing.election_min.min(within);
-        if let Ok(led) = tokio::time::timeout(again, succeeded(member)).await {
-            let to = led.ok_or(MembershipError::Unconfirmed { within })?;
-            return Ok(Yielded { from, to });
+        let from = member.id();
+        let seen = member.membership();
+        let others = voters(&seen).into_iter().filter(|id| *id != from);
+        let fit: Vec<NodeId> =
+            others.filter(|id| member.peers.heard_within(*id, REACHABLE)).collect();
+        let matched = member.data().replication.unwrap_or_default();
+        // Who is about to stop as well would only hand on again.
+        let stays = |id| !member.peers.liveness.is_stopping(id);
+        let furthest =
+            fit.iter().max_by_key(|id| (stays(**id), matched.get(id).copied().flatten()));
+        let to = match to {
+            Some(to) if !seen.membership().voter_ids().any(|id| id == to) => {
+                return Err(MembershipError::UnknownNode { id: to });
+            }
+            Some(to) if to == from || !fit.contains(&to) => {
+                return Err(MembershipError::NoSuccessor { id: from });
+            }
+            Some(to) => to,
+            None => *furthest.ok_or(MembershipError::NoSuccessor { id: from })?,
+        };
+        tracing::info!(from, to, "transferring leadership");
+        let began = member.clock.now();
+        while member.clock.now() - began < within {
+            if member.raft.trigger().transfer_leader(to).await.is_err() {
+                return Err(MembershipError::NotLeader);
+            }
+            // A successor whose disk does not follow in time drops the request. Meanwhile this node takes
+            // no writes, so it asks again, and does not leave it to the election timer.
+            let again = member.timing.election_min.min(within);
+            if let Ok(led) = tokio::time::timeout(again, succeeded(member)).await {
+                let to = led.ok_or(MembershipError::Unconfirmed { within })?;
+                return Ok(Yielded { from, to });
+            }
         }
-    }
-    Err(MembershipError::Unconfirmed { within })
+        Err(MembershipError::Unconfirmed { within })
+    })
 }
 
 /// Waits until another leads; `None` where Raft stops before that.

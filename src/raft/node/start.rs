@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use openraft::Raft;
 
 use super::options::{FinalizeUpgrade, NodeOptions, Start};
@@ -149,71 +150,79 @@ impl NodeState {
     }
 
     /// Starts Raft on a stamped directory.
-    async fn start(self: &Arc<Self>, identity: Identity, fresh: bool) -> Result<(), NodeError> {
-        let dir = self.dir()?;
-        let NodeOptions { timing, limits, demote_after, .. } = self.options;
-        let clock = self.options.clock.clone();
-        let client = crate::machine::ClientId { node: identity.node_id, boot: dir.boot().counter };
-        let stop = self.stop.child_token();
-        let proposals =
-            Arc::new(Proposals::new(client, limits.commands_waiting_max, clock.clone(), stop));
-        let sessions = Arc::new(SessionClock::new(clock.clone()));
-        let hook = Arc::new(Hook {
-            proposals: proposals.clone(),
-            sessions: sessions.clone(),
-            wakeups: self.wakeups.clone(),
-            #[cfg(feature = "test-util")]
-            simulated: self.options.simulated.clone(),
-        });
-        let Stores { disk, log, state, is_pristine } =
-            stores::open(&dir, &self.options, hook).await?;
-        let peers = Peers::new(
-            identity.cluster_id,
-            identity.node_id,
-            dir.clone(),
-            self.clients.clone(),
-            clock.clone(),
-            self.options.advertise.clone(),
-            Levels::new(self.options.command_level)
-                .manual(self.finalize == FinalizeUpgrade::Manual),
-        );
-        let settings = settings(&timing, &limits).map_err(NodeError::Options)?;
-        let network = Network::new(peers.clone(), state.snapshots().clone(), timing);
-        let raft = Raft::new(identity.node_id, settings, network, log.clone(), state.clone());
-        let raft = raft.await.map_err(|error| match state.halted() {
-            Some(why) => NodeError::Halted { why },
-            None => NodeError::Raft(error.to_string()),
-        })?;
-        // The founder of a group of one initialises it, also where it was cut off before it could:
-        // its identity is only stamped where no log, no vote and no other member exist.
-        if identity.node_id == FOUNDER && is_pristine {
-            let nonce = dir.boot().join_nonce.as_u128();
-            let NodeOptions { name, advertise, .. } = &self.options;
-            let me = Peer { name: name.clone(), address: advertise.clone(), nonce, replaces: None };
-            raft.initialize(std::collections::BTreeMap::from([(FOUNDER, me)]))
-                .await
-                .map_err(|error| NodeError::Raft(error.to_string()))?;
-        }
-        let incoming = dir.root().join("incoming");
-        // What a transfer that was cut off left behind.
-        let _ = std::fs::remove_dir_all(&incoming);
-        let member = Arc::new(Member::new(Parts {
-            raft,
-            peers,
-            proposals,
-            sessions,
-            log,
-            state,
-            disk,
-            timing,
-            demote_after,
-            clock,
-            incoming,
-        }));
-        let Identity { node_id, cluster_id, .. } = identity;
-        tracing::info!(node_id, %cluster_id, fresh, "started as a cluster member");
-        self.run(member);
-        Ok(())
+    fn start(
+        self: &Arc<Self>,
+        identity: Identity,
+        fresh: bool,
+    ) -> BoxFuture<'_, Result<(), NodeError>> {
+        Box::pin(async move {
+            let dir = self.dir()?;
+            let NodeOptions { timing, limits, demote_after, .. } = self.options;
+            let clock = self.options.clock.clone();
+            let client =
+                crate::machine::ClientId { node: identity.node_id, boot: dir.boot().counter };
+            let stop = self.stop.child_token();
+            let proposals =
+                Arc::new(Proposals::new(client, limits.commands_waiting_max, clock.clone(), stop));
+            let sessions = Arc::new(SessionClock::new(clock.clone()));
+            let hook = Arc::new(Hook {
+                proposals: proposals.clone(),
+                sessions: sessions.clone(),
+                wakeups: self.wakeups.clone(),
+                #[cfg(feature = "test-util")]
+                simulated: self.options.simulated.clone(),
+            });
+            let Stores { disk, log, state, is_pristine } =
+                stores::open(&dir, &self.options, hook).await?;
+            let peers = Peers::new(
+                identity.cluster_id,
+                identity.node_id,
+                dir.clone(),
+                self.clients.clone(),
+                clock.clone(),
+                self.options.advertise.clone(),
+                Levels::new(self.options.command_level)
+                    .manual(self.finalize == FinalizeUpgrade::Manual),
+            );
+            let settings = settings(&timing, &limits).map_err(NodeError::Options)?;
+            let network = Network::new(peers.clone(), state.snapshots().clone(), timing);
+            let raft = Raft::new(identity.node_id, settings, network, log.clone(), state.clone());
+            let raft = raft.await.map_err(|error| match state.halted() {
+                Some(why) => NodeError::Halted { why },
+                None => NodeError::Raft(error.to_string()),
+            })?;
+            // The founder of a group of one initialises it, also where it was cut off before it could:
+            // its identity is only stamped where no log, no vote and no other member exist.
+            if identity.node_id == FOUNDER && is_pristine {
+                let nonce = dir.boot().join_nonce.as_u128();
+                let NodeOptions { name, advertise, .. } = &self.options;
+                let me =
+                    Peer { name: name.clone(), address: advertise.clone(), nonce, replaces: None };
+                raft.initialize(std::collections::BTreeMap::from([(FOUNDER, me)]))
+                    .await
+                    .map_err(|error| NodeError::Raft(error.to_string()))?;
+            }
+            let incoming = dir.root().join("incoming");
+            // What a transfer that was cut off left behind.
+            let _ = std::fs::remove_dir_all(&incoming);
+            let member = Arc::new(Member::new(Parts {
+                raft,
+                peers,
+                proposals,
+                sessions,
+                log,
+                state,
+                disk,
+                timing,
+                demote_after,
+                clock,
+                incoming,
+            }));
+            let Identity { node_id, cluster_id, .. } = identity;
+            tracing::info!(node_id, %cluster_id, fresh, "started as a cluster member");
+            self.run(member);
+            Ok(())
+        })
     }
 
     /// Starts the member's tasks.
@@ -231,29 +240,31 @@ impl NodeState {
     }
 
     /// Stops everything and lets the directory go.
-    pub(crate) async fn halt(self: &Arc<Self>) {
-        self.phase.send_replace(Phase::Stopped);
-        self.stop.cancel();
-        let member = {
-            let mut member = self.member.write();
-            if let Some(member) = &*member {
-                *self.beside.write() = member.state.memory();
+    pub(crate) fn halt(self: &Arc<Self>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.phase.send_replace(Phase::Stopped);
+            self.stop.cancel();
+            let member = {
+                let mut member = self.member.write();
+                if let Some(member) = &*member {
+                    *self.beside.write() = member.state.memory();
+                }
+                member.take()
+            };
+            self.dir.lock().take();
+            if let Some(member) = member {
+                if let Err(error) = member.raft.shutdown().await {
+                    tracing::warn!(%error, "Raft did not stop cleanly; continuing the shutdown");
+                }
+                member.state.close().await;
+                member.log.close().await;
             }
-            member.take()
-        };
-        self.dir.lock().take();
-        if let Some(member) = member {
-            if let Err(error) = member.raft.shutdown().await {
-                tracing::warn!(%error, "Raft did not stop cleanly; continuing the shutdown");
+            self.tasks.close();
+            if tokio::time::timeout(Duration::from_secs(5), self.tasks.wait()).await.is_err() {
+                tracing::warn!(
+                    "some of the node's tasks did not stop in time; continuing the shutdown"
+                );
             }
-            member.state.close().await;
-            member.log.close().await;
-        }
-        self.tasks.close();
-        if tokio::time::timeout(Duration::from_secs(5), self.tasks.wait()).await.is_err() {
-            tracing::warn!(
-                "some of the node's tasks did not stop in time; continuing the shutdown"
-            );
-        }
+        })
     }
 }

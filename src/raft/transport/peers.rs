@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::http::HeaderValue;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use reqwest::header::AUTHORIZATION;
 use reqwest::{Client, RequestBuilder, Response, StatusCode};
@@ -315,17 +316,20 @@ impl Peers {
     }
 
     /// Records the boot of a sender durably. The disk may hang: nothing else waits for it.
-    pub(crate) async fn record(&self, header: &Header) -> Result<(), Refusal> {
-        let one_writer = self.recording.clone().lock_owned().await;
-        let (dir, from, boot, nonce) = (self.dir.clone(), header.from, header.boot, header.nonce);
-        // Whoever asked may have given up by the time it is written.
-        let written = env::off_thread(move || {
-            let _one_writer = one_writer;
-            dir.meet(from, boot, nonce)
-        });
-        let failed = |why: String| Refusal::Failed { why };
-        let met = written.await.map_err(|error| failed(error.to_string()))?;
-        met.map_err(|error| failed(error.to_string()))?.map_err(Refusal::from)
+    pub(crate) fn record<'a>(&'a self, header: &'a Header) -> BoxFuture<'a, Result<(), Refusal>> {
+        Box::pin(async move {
+            let one_writer = self.recording.clone().lock_owned().await;
+            let (dir, from, boot, nonce) =
+                (self.dir.clone(), header.from, header.boot, header.nonce);
+            // Whoever asked may have given up by the time it is written.
+            let written = env::off_thread(move || {
+                let _one_writer = one_writer;
+                dir.meet(from, boot, nonce)
+            });
+            let failed = |why: String| Refusal::Failed { why };
+            let met = written.await.map_err(|error| failed(error.to_string()))?;
+            met.map_err(|error| failed(error.to_string()))?.map_err(Refusal::from)
+        })
     }
 
     /// Takes note of the sender of a message that has passed every check.
@@ -499,35 +503,37 @@ impl Peers {
     }
 
     /// What a refusal means.
-    pub(super) async fn refused(
-        &self,
-        (to, address): (NodeId, &str),
+    pub(super) fn refused<'a>(
+        &'a self,
+        (to, address): (NodeId, &'a str),
         status: StatusCode,
-        body: &[u8],
-    ) -> CallError {
-        let address = address.to_owned();
-        match serde_json::from_slice::<Refusal>(body) {
-            Ok(refusal) => {
-                if let Refusal::WrongNode { ours, .. } = refusal {
-                    // Whoever was heard a moment ago is not there any more.
-                    self.heard.lock().remove(&to);
-                    self.liveness.answered_by(to, ours, self.clock.now());
-                }
-                if let Refusal::RestoredDirectory { why, copy } = &refusal {
-                    if self.doubt.set(why.clone()).is_ok() {
-                        tracing::error!(
-                            %address, why,
-                            "a peer rejected this data directory as an outdated or duplicate copy"
-                        );
+        body: &'a [u8],
+    ) -> BoxFuture<'a, CallError> {
+        Box::pin(async move {
+            let address = address.to_owned();
+            match serde_json::from_slice::<Refusal>(body) {
+                Ok(refusal) => {
+                    if let Refusal::WrongNode { ours, .. } = refusal {
+                        // Whoever was heard a moment ago is not there any more.
+                        self.heard.lock().remove(&to);
+                        self.liveness.answered_by(to, ours, self.clock.now());
                     }
-                    if *copy {
-                        self.is_copy(why).await;
+                    if let Refusal::RestoredDirectory { why, copy } = &refusal {
+                        if self.doubt.set(why.clone()).is_ok() {
+                            tracing::error!(
+                                %address, why,
+                                "a peer rejected this data directory as an outdated or duplicate copy"
+                            );
+                        }
+                        if *copy {
+                            self.is_copy(why).await;
+                        }
                     }
+                    CallError::Refused { address, refusal }
                 }
-                CallError::Refused { address, refusal }
+                Err(_) => CallError::Broken { address, why: format!("status {status}") },
             }
-            Err(_) => CallError::Broken { address, why: format!("status {status}") },
-        }
+        })
     }
 
     /// A member has found that this node's directory is a copy of one that is in use.
