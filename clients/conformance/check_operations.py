@@ -160,6 +160,29 @@ def check_questions(rig: Rig) -> None:
     equal(json_reply(ann), ["2031-04-03", "19:30", False, "Coffee", 48.25, "+431", "hello"])
 
 
+def check_changed_questions(rig: Rig) -> None:
+    """An answer counts only for the question that the user saw, as `id` and `about` define it."""
+    for options, text, is_same in [
+        ("{}", "Pay 90?", False),
+        ('{"id":"pay"}', "Pay 90?", False),
+        ('{"id":"pay"}', "Is 10 fine?", True),
+        ('{"id":"pay","about":10}', "Pay 10 by 18:00?", True),
+    ]:
+        rig.outside.results["offer"] = "Pay 10?"
+        ann = rig.user().says(f"/enter offer {options}").hears("Pay 10?")
+        rig.outside.results["offer"] = text
+        if not is_same:
+            ann.says("sure").hears(text)
+        ann.says("yes").hears(f"yes to {text}")
+    ann = rig.user().says("/enter offer {}").hears(text)
+    for text in ["Pay 1?", "Pay 2?"]:
+        rig.outside.results["offer"] = text
+        ann.says("yes").hears(text)
+    rig.outside.results["offer"] = "Pay 3?"
+    ann.says("yes").hears_any()
+    ann.says("ping").hears("pong")
+
+
 def check_question_limits(rig: Rig) -> None:
     """A conversation continues after too many invalid answers, and after a timeout."""
     ann = rig.user().says("/enter limits null").hears("number?")

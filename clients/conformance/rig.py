@@ -44,6 +44,8 @@ class Outside(ThreadingHTTPServer):
         self.held: set[str] = set()
         self.failing: set[str] = set()
         """The next call of each of these gets a 500 response."""
+        self.results: dict[str, str] = {}
+        """The calls of these get a fixed response."""
 
     def keys(self, what: str) -> list[str]:
         """Returns the idempotency key of each call so far."""
@@ -66,7 +68,7 @@ class _Call(BaseHTTPRequestHandler):
             status = 500 if what in outside.failing else 200
             outside.failing.discard(what)
             outside.calls.append((what, query.get("key", [""])[0]))
-            body = f"{what}-{len(outside.keys(what))}".encode()
+            body = outside.results.get(what, f"{what}-{len(outside.keys(what))}").encode()
             outside.changed.wait_for(lambda: what not in outside.held)
         with suppress(OSError):  # The caller may have been killed.
             self.send_response_only(status)

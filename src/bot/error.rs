@@ -143,6 +143,12 @@ pub enum ConvoError {
     /// The step cannot wait for a signal.
     #[error(transparent)]
     Signal(#[from] SignalError),
+    /// The data passed to [`Ask::about`](crate::bot::Ask::about) cannot be serialized.
+    #[error("failed to serialize the question's `about`: {why}; pass data that JSON can represent")]
+    InvalidAbout {
+        /// The serializer's error.
+        why: String,
+    },
 }
 
 impl ConvoError {

@@ -41,8 +41,13 @@ pub(super) async fn converse(client: &Client, convo: &mut Convo<Start>) -> Resul
     convo.state.messages.iter().for_each(|message| files.add(message));
     let mut exchange = Box::pin(post(client, convo)).await?;
     loop {
+        let is_rerun = transcript.is_replaying();
         let mut host = Host::Conversation(convo, &files);
         let served = Box::pin(serve(&mut host, &mut exchange, Some(&mut transcript))).await?;
+        if is_rerun {
+            // All earlier questions matched the transcript.
+            convo.core().set_changed(None);
+        }
         let (waited_for, key, caller) = match served {
             Served::Wait(waited_for, key, caller) => (waited_for, key, caller),
             Served::End(outcome) => {

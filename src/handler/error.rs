@@ -48,7 +48,8 @@ pub(super) enum HandlerError {
     Operation(String),
     #[error(
         "the conversation differs from its previous run at {found}; after a deploy, the retry \
-         continues it with the new code; otherwise, make its questions and calls deterministic"
+         continues it with the new code; otherwise, make its questions and calls deterministic, \
+         or give a question whose wording varies an `id`"
     )]
     Diverged { found: String },
 }

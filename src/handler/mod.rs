@@ -22,7 +22,7 @@
 //! # Ok(()) }
 //! ```
 
-// This module uses only the public API of `bot`, so a remote handler has the guarantees of a Rust handler.
+// This module acts only through the public API of `bot`, so a remote handler has the guarantees of a Rust handler.
 //
 // `message` and `conversation` start an `exchange`. `serve` takes its operations, which come from `routes` or from the
 // lines of the `response`, and executes them through `host`, `calls` and `waits`.

@@ -61,7 +61,17 @@ impl Key {
             Op::StreamBegin(begin) => Self::call("stream_begin", &begin.name, begin.about.as_ref()),
             Op::Wait(Wait::Ask(question)) => {
                 let (content, choices) = (&question.content, &question.choices);
-                let details = (&content.text, content.choices(), choices, question.expect);
+                let identity = question.naming.identify(content, None).unwrap_or_default();
+                let wording = identity.id.is_none().then_some((&content.text, &identity));
+                // The order of the choices counts here, because the stored result is an index.
+                let details = (
+                    &identity.id,
+                    &identity.subject,
+                    wording,
+                    content.choices(),
+                    choices,
+                    question.expect,
+                );
                 Self::new(Kind::Wait, "`ask`", &format!("{details:?}"))
             }
             Op::Wait(Wait::Sleep(_)) => Self::new(Kind::Wait, "`sleep`", ""),

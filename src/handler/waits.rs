@@ -71,6 +71,12 @@ async fn answer<T: Serialize + Send + 'static>(
     mut ask: Ask<'_, Start, T>,
     question: Question,
 ) -> Result<Option<Value>, ConvoError> {
+    if let Some(id) = question.naming.id {
+        ask = ask.id(id);
+    }
+    if let Some(about) = question.naming.about {
+        ask = ask.about(&about);
+    }
     if let Some(text) = question.otherwise {
         ask = ask.otherwise(text);
     }

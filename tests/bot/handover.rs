@@ -237,7 +237,7 @@ async fn c6_a_changed_flow_never_resumes_at_the_wrong_step() {
 }
 
 #[tokio::test]
-async fn case_h2_only_a_changed_text_changes_nothing() {
+async fn case_h2_a_flow_resumes_by_asking_its_reworded_question() {
     let texts = async |at: At, c: &mut Convo<Order>| match at {
         At::Item => {
             c.state.item = c.ask("What would you like today?").await?;
@@ -256,6 +256,7 @@ async fn case_h2_only_a_changed_text_changes_nothing() {
     a.provider.user("ann").says("order").await.hears("What?").await;
     bots.kill(a).await;
     let ann = b.provider.user("ann");
+    ann.says("tea").await.hears("What would you like today?").await;
     ann.says("tea").await.hears("How many pieces?").await;
     ann.says("3").await.hears("3 pieces of tea").await;
 }

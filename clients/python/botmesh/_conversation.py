@@ -31,6 +31,13 @@ class AskOptions(TypedDict, total=False):
     """Raises `NoAnswerError` if the user does not answer in time."""
     otherwise: str
     """The reply to an answer of the wrong type."""
+    id: str
+    """Names the question, so that its wording can change while users are in the conversation."""
+    about: Any
+    """The JSON data that the answer refers to. If it changes, the question is asked again.
+
+    With an `id`, the default is the numbers in the question's text.
+    """
 
 
 class Conversation(Context):
@@ -156,13 +163,17 @@ class Conversation(Context):
         choices: list[str] | None = None,
     ) -> T:
         for name in options.keys() - AskOptions.__annotations__.keys():
-            raise TypeError(f"unknown option {name!r}: use attempts, timeout or otherwise")
+            raise TypeError(
+                f"unknown option {name!r}: use id, about, attempts, timeout or otherwise"
+            )
         content, attempts = content_json(question), options.get("attempts")
         fields = present(
             expect=expect,
             choices=choices,
             timeout_ms=milliseconds(options.get("timeout")),
             otherwise=options.get("otherwise"),
+            id=options.get("id"),
+            about=options.get("about"),
         )
         # Each iteration needs another answer from the user.
         while True:

@@ -242,6 +242,12 @@ async def form(c: Conversation) -> str:
 
 
 @bot.conversation()
+async def offer(c: Conversation) -> str:
+    text = await call("offer", "")
+    return f"{await c.ask(text, **c.input)} to {text}"
+
+
+@bot.conversation()
 async def types(c: Conversation) -> None:
     answers = [
         (await c.ask_date("date?")).isoformat(),

@@ -166,6 +166,11 @@ const form = bot.conversation<string>('form', async (c) => {
   await c.say(`${name} ${age} ${saved}`)
 }, { cancelOn: { cancel: 'canceled' } })
 
+bot.conversation<{ id?: string; about?: unknown }>('offer', async (c) => {
+  const text = await call('offer', c)
+  return `${await c.ask(text, c.input)} to ${text}`
+})
+
 bot.conversation('types', async (c) =>
   JSON.stringify([
     await c.askDate('date?'),

@@ -13,8 +13,11 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Serialize;
+
 use super::convo::Convo;
 use super::core::Core;
+use super::identity::Naming;
 use super::input::{number, yes_and_no};
 use super::log::{Awaited, Ending, Outcome};
 use super::shown::Shown;
@@ -84,6 +87,7 @@ struct Question {
     exhausted: Option<Box<Content>>,
     /// Whether the meaning of an answer depends on the day on which it was sent.
     depends_on_day: bool,
+    naming: Result<Naming, serde_json::Error>,
 }
 
 impl Question {
@@ -131,6 +135,7 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
             attempts: None,
             exhausted: None,
             depends_on_day: false,
+            naming: Ok(Naming::default()),
         };
         Self { convo, question, read }
     }
@@ -283,6 +288,34 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
         self.convo
     }
 
+    /// Names the question, so that its wording can change while users are in the conversation.
+    ///
+    /// By default, an answer counts only for a question with the same text and choices. With an id,
+    /// it counts for one with the same id, choices and [`about`](Ask::about).
+    ///
+    /// ```no_run
+    /// # async fn step(c: &mut botmesh::Convo<()>, price: u32, item: &str) -> botmesh::Result {
+    /// let question = c.ask(format!("Buy {item} for {price}?")).id("buy").about(&(item, price));
+    /// let agreed = question.confirm().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn id(mut self, id: impl Into<String>) -> Self {
+        self.question.naming =
+            self.question.naming.map(|old| Naming { id: Some(id.into()), ..old });
+        self
+    }
+
+    /// Sets the data that the answer refers to. If a resumed step has other data, the question is
+    /// asked again. With an [`id`](Ask::id), the default is the numbers in the question's text.
+    ///
+    /// The data must serialize to the same JSON on every run, so do not pass a `HashSet`. If it
+    /// cannot be serialized, the question fails with [`ConvoError::InvalidAbout`].
+    pub fn about<I: Serialize + ?Sized>(mut self, data: &I) -> Self {
+        let with_data = |old| Ok(Naming { about: Some(serde_json::to_value(data)?), ..old });
+        self.question.naming = self.question.naming.and_then(with_data);
+        self
+    }
+
     /// Sets the message to send if an earlier method in the chain rejects the answer. It replaces
     /// that method's error message. If `text` is empty, the question is repeated instead.
     ///
@@ -419,17 +452,23 @@ async fn asked<T: Send + 'static>(
     read: Reader<T>,
     within: Option<Duration>,
 ) -> Result<Option<T>, ConvoError> {
-    let mut question = core.begin_question();
-    let prompt = Shown::prompt_of(&asked.content);
-    let awaited = Awaited::Question(prompt.clone());
+    let naming = asked
+        .naming
+        .as_ref()
+        .map_err(|error| ConvoError::InvalidAbout { why: error.to_string() })?;
+    let mut question = core.begin_question(naming.identify(&asked.content, asked.words));
+    let Some(awaited) = core.match_answered(question, Shown::prompt_of(&asked.content)) else {
+        return core.diverge(None).await;
+    };
     if let Some(ending) = core.recall(&awaited, false).await {
-        let outcome = Box::new(Outcome { awaited, ending });
+        let outcome = Box::new(Outcome { awaited, ending, identity: None });
         return Box::pin(replayed(&core, outcome, &read, within.is_some())).await;
     }
-    if !core.continue_stored_question(&mut question, &prompt) {
+    if !core.match_open(&mut question, &awaited, |shown| {
+        shown.has_prompt_of(&asked.content, asked.words)
+    }) {
         return core.diverge(None).await;
     }
-    drop(prompt);
     let mut said = asked.content.clone();
     loop {
         let shown = core.show(question, &asked.content)?;
@@ -512,7 +551,7 @@ async fn replayed<T: Send + 'static>(
     };
     // The question now parses its answer differently, or has lost its timeout.
     let Some(result) = result else { return core.diverge(Some(outcome)).await };
-    let Outcome { awaited, ending } = *outcome;
+    let Outcome { awaited, ending, .. } = *outcome;
     core.record(awaited, || ending);
     result
 }

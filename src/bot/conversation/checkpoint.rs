@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::core::{Core, FirstAnswer, MidStep, StepPosition, Wait};
 use super::flow::AnyFlow;
+use super::identity::Changed;
 use super::log::{Awaited, Log, OpenWait};
 use super::shown::Shown;
 use super::trail::Trail;
@@ -81,6 +82,8 @@ pub(crate) struct Checkpoint {
     /// Identifies the visit for recorded calls, unless `conversation` and `visit` do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) calls: Option<Mark>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) changed: Option<Changed>,
 }
 
 fn first_version() -> u32 {
@@ -211,6 +214,7 @@ impl Checkpoint {
             trail: if stub.is_some() { Trail::default() } else { core.trail() },
             log: core.log(writing.cause),
             calls: core.calls.stored(stand.visit),
+            changed: stand.changed,
         })
     }
 
@@ -227,7 +231,7 @@ impl Checkpoint {
 
     /// The same, gone back by a step, which runs again from its start.
     pub(crate) fn back(mut self) -> Self {
-        self.calls = Some(self.mark().next());
+        (self.calls, self.changed) = (Some(self.mark().next()), None);
         if let Some(to) = self.trail.back() {
             (self.step, self.state) = (to.step, to.state);
         }

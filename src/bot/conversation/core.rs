@@ -12,6 +12,7 @@
 //!    makes the same ids (guarantee G3).
 //! 4. A wait's end acts only through [`Core::due`], asked under a turn: a timer only wakes (guarantee B6).
 
+mod questions;
 mod waits;
 
 use std::collections::VecDeque;
@@ -21,9 +22,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::flow_id::Entering;
+use super::identity::Identity;
 pub use super::idle::Idle;
 use super::lent_turn::LentTurn;
 pub(crate) use super::position::{FirstAnswer, MidStep, StepPosition, Wait};
@@ -89,6 +91,7 @@ struct Inner {
     // What was asked last, and how the user saw it.
     question: Option<Arc<Content>>,
     shown: Option<Arc<Shown>>,
+    identity: Option<Arc<Identity>>,
     // The open question as it was first asked, before any invalid answer.
     opening: Option<Arc<Content>>,
     // Said in other chats in this step, since the message at work came.
@@ -137,6 +140,7 @@ impl Core {
                 rejections: 0,
                 question: None,
                 shown: None,
+                identity: None,
                 opening: None,
                 posts: 0,
                 origin: String::new(),
@@ -291,9 +295,9 @@ impl Core {
     }
 
     /// A question begins.
-    pub(crate) fn begin_question(&self) -> Question {
+    pub(crate) fn begin_question(&self, identity: Option<Identity>) -> Question {
         let mut inner = self.inner.lock();
-        (inner.exhausted, inner.opening) = (false, None);
+        (inner.exhausted, inner.opening, inner.identity) = (false, None, identity.map(Arc::new));
         let number = inner.stand.questions;
         inner.stand.questions += 1;
         // The first question may continue the one in the checkpoint.
@@ -341,13 +345,19 @@ impl Core {
         let mut inner = self.inner.lock();
         let is_answered = (inner.replay.is_some() && !inner.answers.is_empty())
             || inner.recorder.stored_wait().is_some_and(|stored| stored.is_answered);
+        shown.identity.clone_from(&inner.identity);
         shown.token = match &inner.shown {
             Some(sent) if is_answered && sent.is_known() => return Ok(sent.clone()),
-            Some(sent) if !sent.is_known() || sent.prompt == shown.prompt => sent.token.clone(),
+            Some(sent) => sent.token.clone(),
             // A step that runs again derives the same token, as it does the same reply ids.
-            _ => needs_token.then(|| {
+            None => needs_token.then(|| {
                 let (step, visit, number) = (inner.stand.step, inner.stand.visit, question.number);
-                short_digest(&format!("{}/{step}.{visit}/{number}/{}", self.id, shown.prompt))
+                let identity =
+                    shown.identity.as_ref().map(|one| json!(one).to_string()).unwrap_or_default();
+                short_digest(&format!(
+                    "{}/{step}.{visit}/{number}/{}{identity}",
+                    self.id, shown.prompt
+                ))
             }),
         };
         Ok(inner.shown.insert(Arc::new(shown)).clone())

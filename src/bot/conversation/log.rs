@@ -3,9 +3,12 @@
 //! The log is a field of the checkpoint, so it changes atomically with the step and its state. It is written only if
 //! the store supports `Feature::DurableSteps`, because an earlier release would drop it.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::identity::Identity;
 use super::timeouts::Timeouts;
 use crate::types::Message;
 
@@ -72,12 +75,12 @@ impl Log {
         }
     }
 
-    /// Undoes the last answer and all outcomes after it, and returns its question.
-    pub(crate) fn undo_answer(&mut self) -> Option<Awaited> {
+    /// Undoes the last answer and all outcomes after it, and returns that answer.
+    pub(crate) fn undo_answer(&mut self) -> Option<Outcome> {
         let undone = self.outcomes.split_off(self.outcomes.iter().rposition(Outcome::is_answer)?);
-        let question = undone.first().map(|outcome| outcome.awaited.clone());
+        let answer = undone.first().cloned();
         self.signals.splice(0..0, undone.into_iter().filter_map(Outcome::into_signal));
-        question
+        answer
     }
 }
 
@@ -104,6 +107,8 @@ impl Awaited {
 pub(crate) struct Outcome {
     pub(crate) awaited: Awaited,
     pub(crate) ending: Ending,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) identity: Option<Arc<Identity>>,
 }
 
 impl Outcome {

@@ -16,6 +16,7 @@ pub(crate) mod core;
 pub(crate) mod fingerprint;
 pub(crate) mod flow;
 pub(crate) mod flow_id;
+pub(crate) mod identity;
 mod idle;
 mod input;
 pub(crate) mod lent_turn;

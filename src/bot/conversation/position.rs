@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
+use super::identity::Changed;
 use super::log::OpenWait;
 use crate::clock::BootInstant;
 use crate::types::Message;
@@ -27,6 +28,7 @@ pub(crate) struct StepPosition {
     pub(crate) first: FirstAnswer,
     /// Where it waits.
     pub(crate) waits: Option<Wait>,
+    pub(crate) changed: Option<Changed>,
 }
 
 impl StepPosition {
@@ -40,6 +42,7 @@ impl StepPosition {
             questions: 0,
             first: FirstAnswer::Open,
             waits: None,
+            changed: None,
         }
     }
 

@@ -24,12 +24,12 @@ pub(crate) struct Recorder {
     answered: bool,
     is_overflow_reported: bool,
     replay: Option<Box<Replaying>>,
+    has_diverged: bool,
 }
 
 struct Replaying {
     outcomes: VecDeque<Outcome>,
     goal: Goal,
-    has_diverged: bool,
 }
 
 /// The position at which a replay ends.
@@ -64,7 +64,7 @@ impl Recorder {
     /// Returns a recorder that continues `log`. With a `goal`, it first replays the log's outcomes.
     pub(crate) fn new(is_on: bool, mut log: Log, goal: Option<Goal>) -> Self {
         let outcomes = std::mem::take(&mut log.outcomes).into();
-        let replay = goal.map(|goal| Box::new(Replaying { outcomes, goal, has_diverged: false }));
+        let replay = goal.map(|goal| Box::new(Replaying { outcomes, goal }));
         Self { is_on, log: log.for_new_visit(), replay, ..Self::default() }
     }
 
@@ -87,7 +87,7 @@ impl Recorder {
     }
 
     pub(crate) fn has_diverged(&self) -> bool {
-        self.replay.as_ref().is_some_and(|replay| replay.has_diverged)
+        self.has_diverged
     }
 
     /// Reconciles the step's language with that of the first message that this replica gives it.
@@ -120,6 +120,13 @@ impl Recorder {
     /// Notes that another message is being handled.
     pub(crate) fn begin_turn(&mut self) {
         self.answered = false;
+    }
+
+    /// Returns the next outcome to replay apart from sleeps, if it belongs to a question.
+    pub(crate) fn next_question(&self) -> Option<&Outcome> {
+        let next =
+            self.replay.as_ref()?.outcomes.iter().find(|next| next.awaited != Awaited::Sleep);
+        next.filter(|next| next.awaited.is_question())
     }
 
     /// Returns the stored outcome of the step's next wait. `is_pause` is set for a sleep that holds the turn.
@@ -216,9 +223,8 @@ impl Recorder {
 
     /// Marks the replay as diverged. `unused` is an outcome that was recalled but is no longer valid.
     pub(crate) fn diverge(&mut self, unused: Option<Outcome>) {
-        let Some(replay) = &mut self.replay else { return };
-        replay.has_diverged = true;
-        if let Some(outcome) = unused {
+        self.has_diverged = true;
+        if let Some((replay, outcome)) = self.replay.as_mut().zip(unused) {
             replay.outcomes.push_front(outcome);
         }
     }
@@ -286,7 +292,7 @@ pub(crate) enum Progress {
     Unsettled,
 }
 
-/// An open question is the same even if its text has changed, because the user has seen the old text.
+/// Any two questions pass here, because `Core::match_open` compares them.
 fn is_same_wait(stored: &Awaited, now: &Awaited) -> bool {
     stored == now || (stored.is_question() && now.is_question())
 }

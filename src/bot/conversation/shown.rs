@@ -1,12 +1,14 @@
 //! The open question as the user saw it, and the choice that a tap or a typed text selects from it.
 //!
-//! The checkpoint stores this record. A replayed step may compute other choices or another order, but
+//! The checkpoint stores this record. A replayed step may put the choices in another order, but
 //! the user answers the message that was sent.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::identity::{Identity, meanings};
+use super::input::yes_and_no::Words;
 use crate::bot::command::without_bot_name;
 use crate::content::characters::is_negation;
 use crate::content::positions::{has_limit, numbering_is_ambiguous, numbers_in, whole_number};
@@ -40,6 +42,8 @@ pub(crate) struct Shown {
     /// Whether it is a template or a native payload, whose buttons are unknown to the bot.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     opaque: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) identity: Option<Arc<Identity>>,
 }
 
 impl Shown {
@@ -52,6 +56,7 @@ impl Shown {
         Self {
             prompt: Self::prompt_of(question),
             token: None,
+            identity: None,
             numbered: !choices.is_empty() && !opaque && is_numbered(question, platform),
             ids_shown: !choices.is_empty() && platform.shows_ids(),
             choices: choices.into_iter().map(|(id, title)| (id.into(), title.into())).collect(),
@@ -61,7 +66,14 @@ impl Shown {
 
     /// Returns the digest of a question's text and choices.
     pub(crate) fn prompt_of(question: &Content) -> String {
-        short_digest(&format!("{}\n{:?}", question.text, question.choices()))
+        prompt(&question.text, &question.choices())
+    }
+
+    /// Returns `true` if `question` has the same text and the same choices, in any order.
+    pub(super) fn has_prompt_of(&self, question: &Content, words: Option<Words>) -> bool {
+        let choices: Vec<_> = self.choices.iter().map(|(id, title)| (&**id, &**title)).collect();
+        self.prompt == prompt(&question.text, &choices)
+            && meanings(choices, words) == meanings(question.choices(), words)
     }
 
     /// Returns `false` for a question that an earlier release sent.
@@ -168,6 +180,10 @@ impl Shown {
         let mut found = self.choices.iter().enumerate().filter(|(_, one)| matches(&one.0, &one.1));
         found.next().map(|(at, _)| at).filter(|_| found.next().is_none())
     }
+}
+
+fn prompt(text: &str, choices: &[(&str, &str)]) -> String {
+    short_digest(&format!("{text}\n{choices:?}"))
 }
 
 /// Returns `true` if the user sees the position of each choice.

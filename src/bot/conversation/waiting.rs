@@ -180,7 +180,7 @@ async fn receive<T: DeserializeOwned>(
             core.record(awaited, || ending);
             return Ok(value);
         }
-        return core.diverge(Some(Box::new(Outcome { awaited, ending }))).await;
+        return core.diverge(Some(Box::new(Outcome { awaited, ending, identity: None }))).await;
     }
     let waiting = core.begin_wait(awaited.clone(), None, within)?;
     let received = std::future::poll_fn(|cx| match take_signal::<T>(&core, &name) {

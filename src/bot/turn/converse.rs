@@ -122,10 +122,21 @@ impl TurnRun {
                     Ok(next) => (run, given) = (self.start(next, hooked), left),
                     Err(error) => return step_failed(again, error),
                 },
-                Driven::Waits if run.live.core.has_diverged() => match self.rewound(&run.live) {
-                    Ok(next) => (run, given) = (self.start(next, hooked), Vec::new()),
-                    Err(error) => return End::Failed(error),
-                },
+                Driven::Waits if run.live.core.has_diverged() => {
+                    if let Some(end) =
+                        Box::pin(self.end_if_unstable(run.live.flow.plan.name, &run.live.core))
+                            .await
+                    {
+                        return end;
+                    }
+                    if left.iter().any(|given| matches!(given, Given::Message(_))) {
+                        self.report_unhandled(run.live.flow.plan.name);
+                    }
+                    match self.rewound(&run.live) {
+                        Ok(next) => (run, given) = (self.start(next, hooked), Vec::new()),
+                        Err(error) => return End::Failed(error),
+                    }
+                }
                 Driven::Done(Ended::End) if left.iter().any(|g| matches!(g, Given::Message(_))) => {
                     return End::Unanswered;
                 }

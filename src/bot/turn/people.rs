@@ -80,7 +80,7 @@ impl TurnRun {
         Ok(false)
     }
 
-    async fn say_as(&self, what: &str, content: Content) -> Result<(), RuntimeError> {
+    pub(super) async fn say_as(&self, what: &str, content: Content) -> Result<(), RuntimeError> {
         let id = format!("{}/{}/{what}", self.scope.chat(), self.scope.origin());
         let said: Result<(), ReplyError> = self.scope.send(id.clone(), content).await;
         said.map_err(|source| RuntimeError::Send { chat: self.chat(), id, source })

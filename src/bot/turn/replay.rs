@@ -4,7 +4,8 @@ use super::state::{End, Fresh, TurnRun};
 use crate::bot::context::Ctx;
 use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::code::StartPoint;
-use crate::bot::conversation::core::Replay;
+use crate::bot::conversation::core::{Core, Replay};
+use crate::bot::conversation::identity::{CHANGES_MAX, Changed};
 use crate::bot::conversation::log::{Mark, OUTCOME_BYTES_MAX, OUTCOMES_MAX, Outcome, Signal};
 use crate::bot::conversation::recorder::Goal;
 use crate::bot::error::{RuntimeError, SignalError};
@@ -35,6 +36,35 @@ impl TurnRun {
         };
         self.handover(&stored.flow, HandoverOutcome::Continued);
         self.restore(live, ctx).await
+    }
+
+    /// Ends a conversation whose question differs in every replay, because the user could never get past it (DA10).
+    pub(super) async fn end_if_unstable(&self, flow: &str, core: &Core) -> Option<End> {
+        let Changed { question, times } = core.changed()?;
+        let (stand, number) = (core.stand(), question.saturating_add(1));
+        if times < CHANGES_MAX || number != stand.questions {
+            return None;
+        }
+        if core.has_question_id() {
+            tracing::warn!(
+                chat = %self.scope.shown(), flow, question = number, times,
+                "a question keeps changing and is asked again; set its `about` to only the data \
+                 that the answer depends on"
+            );
+            return None;
+        }
+        let notice = || self.runtime.handover.notice(self.scope.message().lang.as_deref()).into();
+        if let Err(error) =
+            self.say_as("failed", self.runtime.failure_message().unwrap_or_else(notice)).await
+        {
+            self.runtime.events.error(Some(self.chat()), error);
+        }
+        let why = format!(
+            "question {number} differed from the one that the user saw {times} times in a row, so \
+             the conversation has ended; give the question an `id` (and `about`, if its numbers \
+             vary), or compute its text with `once`"
+        );
+        Some(End::FailedForGood(self.step_error(flow, stand.step, why.into())))
     }
 
     /// Starts a diverged step again, with only the outcomes that matched.
@@ -68,6 +98,7 @@ impl TurnRun {
         let mut next =
             next.map_err(|why| failed(format!("failed to restart the step: {why:?}")))?;
         next.row = live.row;
+        next.core.set_changed(live.core.changed());
         next.core.calls.set(live.core.calls.mark(), true);
         Ok(next)
     }

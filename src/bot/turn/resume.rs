@@ -147,6 +147,7 @@ impl TurnRun {
         match live {
             Ok(live) => {
                 self.resume_calls(&live.core, checkpoint);
+                live.core.set_changed(checkpoint.changed);
                 if resumed.replay.is_some() && !checkpoint.is_replayable() {
                     live.core.restore_shown(Some(checkpoint.shown.clone().unwrap_or_default()));
                 }
@@ -177,16 +178,18 @@ impl TurnRun {
         // The replies of this visit were committed together with its checkpoint, so their ids can continue.
         let mut visit = checkpoint.visit.saturating_sub(1);
         let (mut stored, is_retry) = (None, self.is_its(checkpoint));
-        let wait = |wait, asked| {
-            let shown = checkpoint.shown.clone();
+        let wait = |wait, asked, shown| {
             Goal::Wait(Box::new(StoredWait { wait, asked, shown, is_answered: false }))
         };
         let goal = match (log.wait.take(), log.mark) {
-            (Some(open), _) => wait(open, checkpoint.question_send()),
+            (Some(open), _) => wait(open, checkpoint.question_send(), checkpoint.shown.clone()),
             // The answer became a dead letter. It must not fail the step again, so its question is open again.
             (None, Some(mark)) if mark.answered && !is_retry => {
                 visit = checkpoint.visit;
-                wait(OpenWait { awaited: log.undo_answer()?, timeouts: None }, None)
+                let answer = log.undo_answer()?;
+                let mut shown = checkpoint.shown.clone().unwrap_or_default();
+                shown.identity = answer.identity;
+                wait(OpenWait { awaited: answer.awaited, timeouts: None }, None, Some(shown))
             }
             (None, mark) => {
                 let mark = mark?;

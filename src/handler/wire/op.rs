@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::content::{button, content};
 use super::field::{Field, Invalid, Object, Read};
 use crate::bot::HistoryEntry;
+use crate::bot::conversation::identity::Naming;
 use crate::content::{Button, Content};
 use crate::types::{ChatKey, KEY_BYTES_MAX};
 
@@ -85,6 +86,7 @@ pub(crate) struct Question {
     pub(crate) attempts: Option<u32>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) otherwise: Option<String>,
+    pub(crate) naming: Naming,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,7 +143,11 @@ const OPS: &[(&str, &[&str], Reader)] = &[
     ("signal", &["chat", "name", "value", "key"], signal),
     ("shared_get", &["name"], |op| Ok(Action::SharedGet(op.required("name", shared_name)?).into())),
     ("shared_swap", &["name", "expected", "value"], shared_swap),
-    ("ask", &["content", "expect", "choices", "attempts", "timeout_ms", "otherwise"], ask),
+    (
+        "ask",
+        &["content", "expect", "choices", "attempts", "timeout_ms", "otherwise", "id", "about"],
+        ask,
+    ),
     ("sleep", &["ms"], |op| Ok(Op::Wait(Wait::Sleep(op.required("ms", Field::duration)?)))),
     ("wait_for", &["name", "within_ms"], |op| {
         let within = op.optional("within_ms", Field::duration)?;
@@ -295,6 +301,7 @@ fn ask(op: &mut Object) -> Read<Op> {
         attempts: op.optional("attempts", |count| count.count(1, u32::MAX))?,
         timeout: op.optional("timeout_ms", Field::duration)?,
         otherwise: op.optional("otherwise", Field::text)?,
+        naming: Naming { id: op.optional("id", name)?, about: about(op)? },
     }))))
 }
 

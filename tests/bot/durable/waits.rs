@@ -1,6 +1,7 @@
 //! A persistent step retains its answers, timers and signals, and a retry agrees with the replies already sent.
 
 mod answers;
+mod questions;
 mod replies;
 mod reports;
 mod signals;

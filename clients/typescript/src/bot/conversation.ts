@@ -12,6 +12,7 @@ import {
 } from './content.js'
 import { Context, type Exchange } from './context.js'
 import { milliseconds, NoAnswerError } from './errors.js'
+import { encodeAbout } from './stream.js'
 import type { Turn } from './turn.js'
 
 export interface AskOptions<T> {
@@ -29,6 +30,13 @@ export interface AskOptions<T> {
   timeoutMs?: number
   /** The text that is sent after an answer of the wrong type. */
   otherwise?: string
+  /** Names the question, so that its wording can change while users are in the conversation. */
+  id?: string
+  /**
+   * The JSON data that the answer refers to. If it changes, the question is asked again. With an
+   * `id`, the default is the numbers in the question's text.
+   */
+  about?: unknown
 }
 
 /** A choice whose value differs from its title. */
@@ -151,7 +159,7 @@ export class Conversation<S extends object = Record<string, unknown>, I = void> 
   #ask<T>(
     question: Content,
     type: { expect: string; choices?: string[] },
-    { check, attempts, timeoutMs, otherwise }: AskOptions<T>,
+    { check, attempts, timeoutMs, otherwise, id, about }: AskOptions<T>,
     read = (value: unknown, _message: Message): T => value as T,
   ): Promise<T> {
     const turn = this.#turn
@@ -165,6 +173,8 @@ export class Conversation<S extends object = Record<string, unknown>, I = void> 
           attempts: attempts === undefined ? undefined : attempts - rejected + 1,
           timeout_ms: milliseconds(timeoutMs, 'timeoutMs'),
           otherwise,
+          id,
+          about: encodeAbout(about),
         })
         if (answer.status !== 'answered') throw new NoAnswerError(answer.status)
         const value = read(answer.value, answer.message)

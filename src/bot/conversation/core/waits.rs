@@ -226,19 +226,6 @@ impl Core {
         inner.replay.is_some() && !inner.recorder.is_replaying()
     }
 
-    /// Prepares to replay the stored question. Returns `false` if the user's answer is for a question that has changed.
-    ///
-    /// The first question of a step accepts the answer anyway, as it does without a log.
-    pub(crate) fn continue_stored_question(&self, question: &mut Question, prompt: &str) -> bool {
-        let inner = &mut *self.inner.lock();
-        let Some(stored) = inner.recorder.stored_wait() else { return true };
-        let shown = stored.shown.clone().unwrap_or_default();
-        let is_changed = stored.is_answered && shown.is_known() && shown.prompt != prompt;
-        question.tries = inner.replay.map_or(0, |replay| replay.tries);
-        inner.shown = Some(Arc::new(shown));
-        question.number == 0 || !is_changed
-    }
-
     /// Makes a replayed answer the last message that the conversation received.
     pub(crate) fn hear_again(&self, message: Arc<Message>) {
         self.calls.answered(Some(message.clone()));
@@ -249,7 +236,10 @@ impl Core {
     pub(crate) fn record(&self, awaited: Awaited, ending: impl FnOnce() -> Ending) {
         let inner = &mut *self.inner.lock();
         let at = Mark { sends: inner.stand.sends, posts: inner.posts, answered: false };
-        if let Some(mark) = inner.recorder.record(|| Outcome { awaited, ending: ending() }, at) {
+        let identity = inner.identity.clone().filter(|_| awaited.is_question());
+        if let Some(mark) =
+            inner.recorder.record(|| Outcome { awaited, ending: ending(), identity }, at)
+        {
             (inner.replay, inner.stand.sends, inner.posts) = (None, mark.sends, mark.posts);
         }
     }
