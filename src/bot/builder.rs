@@ -37,6 +37,7 @@ use super::people::{Switches, history};
 use super::route::{Route, Routes};
 use super::schedule::job::Job;
 use super::schedule::tick::{AnyJobHandler, JobHandler, Tick};
+use super::services::commit_mode::CommitMode;
 use super::services::drain::Drain;
 use super::services::intake::Intake;
 use super::services::live_chats::LiveChats;
@@ -403,7 +404,7 @@ impl BotBuilder {
             );
         }
         if let Some(wait) = self.coordination.as_ref().and_then(|given| given.takeover.flatten()) {
-            let is_fenced = carriers.durable && carriers.store.group_store().is_some();
+            let is_fenced = carriers.mode.is_journaled() && carriers.store.group_store().is_some();
             match carriers.coordinator.takeover().filter(|_| is_fenced) {
                 Some(takeover) => takeover.enable(wait),
                 None => tracing::warn!(
@@ -436,8 +437,7 @@ impl BotBuilder {
             store: carriers.store,
             coordinator: carriers.coordinator,
             coordinated: self.coordination.is_some(),
-            durable: carriers.durable,
-            fenced_store: carriers.fenced_store,
+            mode: carriers.mode,
             turn_wait: carriers.turn_wait,
             step_timeout: carriers.step_timeout,
             stop_within: carriers.stop_within,
@@ -531,8 +531,13 @@ impl BotBuilder {
             faults.push(Fault::NotDurable { lacking });
         }
         Some(Carriers {
-            durable: can && coordination.durability != Some(Durability::Off),
-            fenced_store: store.supports(Feature::AtomicCommit),
+            mode: if can && coordination.durability != Some(Durability::Off) {
+                CommitMode::Journaled
+            } else if store.supports(Feature::AtomicCommit) {
+                CommitMode::Direct
+            } else {
+                CommitMode::Unfenced
+            },
             store,
             coordinator,
             turn_wait: coordination.turn_wait,
@@ -559,8 +564,7 @@ impl Carriers {
         Self {
             coordinator: Arc::new(MemoryCoordinator::with(&hub, prefix, options)),
             store,
-            durable: own,
-            fenced_store: own,
+            mode: if own { CommitMode::Journaled } else { CommitMode::Unfenced },
             turn_wait: Duration::from_secs(120),
             step_timeout: Duration::from_secs(60),
             stop_within: STOP_WITHIN,
@@ -577,8 +581,7 @@ impl Carriers {
 pub(crate) struct Carriers {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) coordinator: Arc<dyn Coordinator>,
-    pub(crate) durable: bool,
-    pub(crate) fenced_store: bool,
+    pub(crate) mode: CommitMode,
     pub(crate) turn_wait: Duration,
     pub(crate) step_timeout: Duration,
     pub(crate) stop_within: Duration,

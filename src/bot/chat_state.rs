@@ -7,20 +7,21 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::MappedMutexGuard;
 
 use super::calls::ledger::Host;
 use super::conversation::flow_id::State;
 use super::conversation::position::MidStep;
 use super::error::UserError;
-use crate::store::{CommitError, RowKey, StoreError};
-use crate::types::VALUE_BYTES_MAX;
+use crate::store::row_kinds::CHAT_STATE;
+use crate::store::{CommitError, Expect, Op, RowKey, StoreError};
+use crate::types::{ChatKey, VALUE_BYTES_MAX};
 
 /// A turn, as its chat's state sees it.
 pub(crate) trait StateHost: Host {
     fn state_row(&self) -> RowKey;
 
-    fn staged(&self) -> &StagedState;
+    fn staged(&self) -> MappedMutexGuard<'_, StagedState>;
 }
 
 /// The persistent state of the current chat. Returned by [`Ctx::chat_state`](crate::Ctx::chat_state)
@@ -59,7 +60,8 @@ impl<T: State + Default> ChatState<'_, T> {
     /// Fails if the value cannot be read or is not a `T`.
     pub async fn get(&self) -> Result<T, UserError> {
         let row = self.host.state_row();
-        let json = match self.host.staged().latest() {
+        let staged = self.host.staged().latest();
+        let json = match staged {
             Some(json) => json,
             None => match self.host.store().read(&row, self.host.reader()).await? {
                 Some(stored) => stored.value,
@@ -99,10 +101,7 @@ pub(crate) type Place = Option<(u32, MidStep)>;
 
 /// The values that a turn has set and not committed.
 #[derive(Default)]
-pub(crate) struct StagedState(Mutex<Values>);
-
-#[derive(Default)]
-struct Values {
+pub(crate) struct StagedState {
     latest: Option<(Place, Vec<u8>)>,
     /// The last value that was set at an earlier place.
     earlier: Option<Vec<u8>>,
@@ -110,32 +109,31 @@ struct Values {
 }
 
 impl StagedState {
-    fn set(&self, place: Place, json: Vec<u8>) {
-        let mut values = self.0.lock();
-        if let Some((_, json)) = values.latest.replace((place, json)).filter(|old| old.0 != place) {
-            values.earlier = Some(json);
+    pub(crate) fn set(&mut self, place: Place, json: Vec<u8>) {
+        if let Some((_, json)) = self.latest.replace((place, json)).filter(|old| old.0 != place) {
+            self.earlier = Some(json);
         }
     }
 
     pub(crate) fn latest(&self) -> Option<Vec<u8>> {
-        self.0.lock().latest.as_ref().map(|(_, json)| json.clone())
+        self.latest.as_ref().map(|(_, json)| json.clone())
     }
 
     /// Returns the value to write with a checkpoint at `place`.
     pub(crate) fn before(&self, place: (u32, MidStep)) -> Option<Vec<u8>> {
-        let values = self.0.lock();
-        match values.latest.as_ref().filter(|_| !values.is_deferred)? {
-            (at, _) if *at == Some(place) => values.earlier.clone(),
+        match self.latest.as_ref().filter(|_| !self.is_deferred)? {
+            (at, _) if *at == Some(place) => self.earlier.clone(),
             (_, json) => Some(json.clone()),
         }
     }
 
     /// Leaves all values to the last commit, because a retry runs this turn's handler again despite a checkpoint.
-    pub(crate) fn defer(&self) {
-        self.0.lock().is_deferred = true;
+    pub(crate) fn defer(&mut self) {
+        self.is_deferred = true;
     }
+}
 
-    pub(crate) fn clear(&self) {
-        *self.0.lock() = Values::default();
-    }
+/// Returns the write of a staged value.
+pub(crate) fn put(chat: &ChatKey, value: Vec<u8>) -> Op {
+    Op::Put { row: CHAT_STATE.of(chat), value, expect: Expect::Any, ttl_ms: None }
 }

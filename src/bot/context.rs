@@ -128,7 +128,7 @@ impl Ctx {
     /// [recorded call](Self::once) is never interrupted, so check this method before you start
     /// further work. The turn remains stopped if it is retried.
     pub async fn is_stopped(&self) -> bool {
-        self.scope.is_stopped().await
+        self.scope.stops().is_stopped().await
     }
 
     /// Returns the user's language as a BCP 47 tag, if the platform reports it.

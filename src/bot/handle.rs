@@ -152,7 +152,7 @@ impl BotHandle {
         let Some(version) = self.services.flows.get(flow.name()) else {
             return Err(EnterError::UnknownFlow { flow: name });
         };
-        if !self.services.durable {
+        if !self.services.mode.is_journaled() {
             return Err(EnterError::NotDurable);
         }
         if !self.services.store.supports(Feature::Entering) {
@@ -236,7 +236,7 @@ impl BotHandle {
         chat: &ChatKey,
         content: Content,
     ) -> Result<Content, PostError> {
-        if !self.services.durable {
+        if !self.services.mode.is_journaled() {
             return Err(PostError::NotDurable);
         }
         let mut content = files::read(content).await?;

@@ -51,7 +51,7 @@ impl BotHandle {
         // Also written when the handoff ends, because version 0.1.0 starts one without this row.
         let ops = vec![Op::Put { row, value, expect: Expect::Any, ttl_ms: None }, change];
         // An old replica would treat the journaled message as the user's.
-        if self.services.durable && store.supports(Feature::Version9) {
+        if self.services.mode.is_journaled() && store.supports(Feature::Version9) {
             let with_turn = ops.iter().cloned().chain([Op::Post(admit)]).collect();
             match store.commit(Authority::Nobody, with_turn).await {
                 // The chat's queue is full, so it has a turn coming anyway.
@@ -60,7 +60,7 @@ impl BotHandle {
             };
             return Ok(());
         }
-        if self.services.fenced_store {
+        if self.services.mode.is_fenced() {
             store.commit(Authority::Nobody, ops).await?;
         } else {
             for op in ops {

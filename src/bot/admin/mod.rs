@@ -124,7 +124,7 @@ impl BotHandle {
     #[doc(alias("gdpr", "erase"))]
     pub async fn forget(&self, chat: &ChatKey) -> Result<(), PeopleError> {
         let store = &self.services.store;
-        if !self.services.durable {
+        if !self.services.mode.is_journaled() {
             return Err(PeopleError::NotDurable);
         }
         if !store.supports(Feature::Entering) {

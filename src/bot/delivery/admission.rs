@@ -61,7 +61,7 @@ impl Inbox for BotInbox {
         let lead = self.lead()?;
         let arriving = self.services.metrics.arriving(&messages, self.services.clock.now());
         let delivered = match lead {
-            _ if !self.services.durable => self.deliver_in_memory(messages).await,
+            _ if !self.services.mode.is_journaled() => self.deliver_in_memory(messages).await,
             Some(lead) => self.admit_under(&lead, admits, None).await,
             None => self.admit(admits).await,
         }?;
@@ -82,12 +82,12 @@ impl Inbox for BotInbox {
         let lead = self.lead()?;
         let row = cursor_of(provider);
         let arriving = self.services.metrics.arriving(&messages, self.services.clock.now());
-        if let Some(lead) = lead.filter(|_| self.services.durable) {
+        if let Some(lead) = lead.filter(|_| self.services.mode.is_journaled()) {
             let delivered = self.admit_under(&lead, admits, Some((row, cursor))).await?;
             arriving.admitted(&delivered);
             return Ok(with_ignored(spans.end(delivered), &ignored));
         }
-        let delivered = match self.services.durable {
+        let delivered = match self.services.mode.is_journaled() {
             true => self.admit(admits).await?,
             false => self.deliver_in_memory(messages).await?,
         };
@@ -239,7 +239,9 @@ impl BotInbox {
     fn remove_unusable_stops(&self, messages: &mut Vec<Message>) -> Vec<usize> {
         let is_stop = |at: &usize| messages[*at].kind == KIND_STOP;
         let positions: Vec<usize> = (0..messages.len()).filter(is_stop).collect();
-        if positions.is_empty() || (self.services.durable && self.services.has_version_11()) {
+        if positions.is_empty()
+            || (self.services.mode.is_journaled() && self.services.has_version_11())
+        {
             return Vec::new();
         }
         tracing::warn!("ignoring a stop button, which needs durability and protocol version 11");

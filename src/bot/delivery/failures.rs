@@ -89,7 +89,7 @@ impl Failure {
 
 /// Returns the number of replies that the outbox has to retain after this one is added.
 pub(crate) fn retained(services: &Services, provider: &dyn Provider, reply: &str) -> u32 {
-    if services.durable && provider.tracking_id(reply).is_some() { RETAINED } else { 0 }
+    if services.mode.is_journaled() && provider.tracking_id(reply).is_some() { RETAINED } else { 0 }
 }
 
 /// Accepts a provider's report.
@@ -157,7 +157,7 @@ pub(crate) async fn notify_conversation(
 async fn queue(services: &Services, message: Message) -> Result<(), DeliverError> {
     let unavailable = |why: String| DeliverError::Unavailable { why, retry_after: RETRY_WAIT };
     let admit = record::admit(&message)?;
-    if services.durable && services.store.supports(Feature::Version9) {
+    if services.mode.is_journaled() && services.store.supports(Feature::Version9) {
         let posted = services.store.commit(Authority::Nobody, vec![Op::Post(admit)]).await;
         return posted.map(drop).map_err(|error| unavailable(error.to_string()));
     }
@@ -187,7 +187,9 @@ pub(crate) async fn find_retained(
     chat: &ChatKey,
     id: &str,
 ) -> Result<Option<SentReply>, StoreError> {
-    let Some(provider) = services.providers.get(&chat.channel).filter(|_| services.durable) else {
+    let Some(provider) =
+        services.providers.get(&chat.channel).filter(|_| services.mode.is_journaled())
+    else {
         return Ok(None);
     };
     let (room, mut after) = (chat.room(), 0);

@@ -31,7 +31,7 @@ impl Target<'_> {
     /// Returns `true` if the chat's outbox has no reply that a preview could overtake.
     pub(crate) async fn is_outbox_sent(&self) -> Result<bool, StoreError> {
         let (services, room) = (self.services, room(&self.message.chat));
-        if !services.durable || !self.provider.capabilities().sends {
+        if !services.mode.is_journaled() || !self.provider.capabilities().sends {
             return Ok(true);
         }
         let Some(owner) = services.store.outbox_owner(&room).await? else { return Ok(true) };

@@ -83,7 +83,7 @@ impl<'a> TagRow<'a> {
     /// Creates an empty record without reading the store.
     pub(super) fn new(services: &'a Services, chat: &ChatKey, tag: &str) -> Self {
         let row = row_of(chat, tag);
-        let member = note_member(chat, KEPT_MS).filter(|_| services.fenced_store);
+        let member = note_member(chat, KEPT_MS).filter(|_| services.mode.is_fenced());
         let ttl_ms = if tag.starts_with(STREAM_PREFIX) { STREAM_KEPT_MS } else { KEPT_MS };
         Self { services, row, ttl_ms, member, stored: Record::default(), record: Record::default() }
     }

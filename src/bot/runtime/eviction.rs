@@ -46,7 +46,7 @@ async fn review(runtime: &Runtime, Review { mut held, is_at_rest }: Review) {
     let was_last_here =
         !runtime.coordinated || runtime.coordinator.was_last_holder(held.chat()) != Some(false);
     // The group's own store is never behind what this replica wrote.
-    let how = if runtime.fenced_store { Consistency::Local } else { Consistency::Linearizable };
+    let how = if runtime.mode.is_fenced() { Consistency::Local } else { Consistency::Linearizable };
     let stored = match runtime.store.read(&checkpoint::row(held.chat()), how).await {
         Ok(row) => row.map(|row| row.revision),
         Err(error) => {
@@ -54,7 +54,7 @@ async fn review(runtime: &Runtime, Review { mut held, is_at_rest }: Review) {
         }
     };
     let Some(live) = held.take() else { return };
-    let is_current = live.is_current(stored, was_last_here, runtime.fenced_store);
+    let is_current = live.is_current(stored, was_last_here, runtime.mode.is_fenced());
     if is_current && !(is_at_rest && live.can_be_unloaded()) {
         return held.put(live);
     }

@@ -90,11 +90,11 @@ impl Lifecycle {
         let events = runtime.coordinator.events();
         *self.listener.lock() = Some(task::spawn(listening(runtime.clone(), events)));
         // With durability every message has a ticket in the log, and nothing stays held.
-        runtime.coordinator.keep_turns(runtime.sticky.filter(|_| !runtime.durable));
+        runtime.coordinator.keep_turns(runtime.sticky.filter(|_| !runtime.mode.is_journaled()));
         runtime.coordinator.declare_bot();
         runtime.coordinator.open().await?;
         runtime.scheduler.open().await?;
-        if runtime.durable {
+        if runtime.mode.is_journaled() {
             runtime.tasks.spawn(admission::admitting(runtime.services.clone()));
             runtime.tasks.spawn(admission::watching(runtime.services.clone()));
             runtime.tasks.spawn(outreach::watch(runtime.services.clone()));
@@ -161,7 +161,7 @@ impl Lifecycle {
         runtime.phase.send_replace(Phase::Cutting);
         // What may have gone out unrecorded is for whoever has the outboxes next to decide (
         // guarantee G3).
-        let closed = match runtime.durable && (blocks || runtime.sender.is_in_doubt()) {
+        let closed = match runtime.mode.is_journaled() && (blocks || runtime.sender.is_in_doubt()) {
             true => runtime.coordinator.give_up().await,
             false => runtime.coordinator.close().await,
         };

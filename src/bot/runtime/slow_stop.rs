@@ -24,7 +24,7 @@ const POLL: Duration = Duration::from_millis(10);
 pub(super) async fn transfer(runtime: &Arc<Runtime>) -> Infallible {
     tokio::time::sleep(SLOW_AFTER).await;
     // Without durability, messages are in this process's memory, and steps send their replies themselves.
-    if runtime.durable && runtime.coordinated {
+    if runtime.mode.is_journaled() && runtime.coordinated {
         while successors(runtime).is_empty() {
             tokio::time::sleep(SLOW_AFTER).await;
         }

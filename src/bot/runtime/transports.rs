@@ -41,7 +41,7 @@ pub(crate) async fn providing(runtime: Arc<Runtime>, provider: Arc<dyn Provider>
 /// Says whose the provider's journaled messages and replies are, once at the start: the elected
 /// replica's, or any replica's (guarantee D6).
 async fn name_channel_owner(runtime: &Runtime, provider: &str, elected: bool) {
-    if !runtime.durable {
+    if !runtime.mode.is_journaled() {
         return;
     }
     loop {
@@ -210,7 +210,7 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
         let inbox = BotInbox {
             services: runtime.services.clone(),
             lead: Some(Arc::downgrade(&lead)),
-            later: runtime.durable.then(|| later.clone()),
+            later: runtime.mode.is_journaled().then(|| later.clone()),
         };
         let close = tokio::sync::watch::channel(false).0;
         let link = Link::new(Arc::new(inbox), close.subscribe());
@@ -230,7 +230,7 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
                 closed = Some(Closed::Asked);
                 reason = FollowReason::SteppedDown;
             }
-            () = later.bring(&runtime.services, &lead), if runtime.durable => {}
+            () = later.bring(&runtime.services, &lead), if runtime.mode.is_journaled() => {}
             never = closing(&runtime, close) => match never {},
         }
         runtime.connected(provider.id(), false);

@@ -133,7 +133,7 @@ impl Host for JobCalls {
     }
 
     fn can_upgrade(&self) -> bool {
-        self.services.fenced_store
+        self.services.mode.is_fenced()
     }
 
     fn restart_timeout(&self) {}

@@ -28,7 +28,7 @@ impl Services {
     pub(crate) fn end_drain(&self) {
         if self.drain.refuses.send_replace(None).is_some() && self.phase() == Phase::Open {
             tracing::info!("drain canceled; this replica accepts work again");
-            self.coordinator.keep_turns(self.sticky.filter(|_| !self.durable));
+            self.coordinator.keep_turns(self.sticky.filter(|_| !self.mode.is_journaled()));
         }
     }
 

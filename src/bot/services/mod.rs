@@ -4,6 +4,7 @@
 //!
 //! | file | job |
 //! |---|---|
+//! | `commit_mode` | journaled or direct committing |
 //! | `drain`, `hand_on` | hands on what this replica does, before its stop |
 //! | `live_chats` | conversations that wait in this process's memory |
 //! | `intake` | what waits for its admission |
@@ -17,6 +18,7 @@
 //! | `recent` | recent sends, to which a late failure report can refer |
 
 pub(crate) mod backlog;
+pub(crate) mod commit_mode;
 pub(crate) mod dead_causes;
 pub(crate) mod drain;
 pub(crate) mod gate;
@@ -57,6 +59,7 @@ use crate::task::Tasks;
 use crate::types::ChatKey;
 use crate::types::Message;
 use crate::watch;
+use commit_mode::CommitMode;
 use drain::Drain;
 use intake::Intake;
 use live_chats::LiveChats;
@@ -107,10 +110,7 @@ pub(crate) struct Services {
     pub(crate) send_hooks: outgoing::SendHooks,
     /// Whether other replicas may take a chat.
     pub(crate) coordinated: bool,
-    /// Journal, outbox and acknowledgement by the group (guarantees G).
-    pub(crate) durable: bool,
-    /// Whether the store can judge the coordinator's fences.
-    pub(crate) fenced_store: bool,
+    pub(crate) mode: CommitMode,
     /// Whose sessions claim the occurrences of durable jobs: the coordinator, where nothing else is
     /// said.
     pub(crate) scheduler: Arc<dyn Coordinator>,
@@ -172,7 +172,7 @@ impl Services {
 
     /// Returns `true` if the bot may store logs, deadlines and signals.
     pub(crate) fn has_durable_steps(&self) -> bool {
-        self.durable && self.store.supports(crate::store::Feature::DurableSteps)
+        self.mode.is_journaled() && self.store.supports(crate::store::Feature::DurableSteps)
     }
 
     /// Returns `true` if every node and every bot of the namespace supports protocol version 11.
@@ -248,7 +248,7 @@ impl Services {
         if moved.is_ok() {
             self.chat_data(from).move_to(to).await?;
         }
-        if !self.durable && (moved.is_ok() || unsupported) {
+        if !self.mode.is_journaled() && (moved.is_ok() || unsupported) {
             self.intake.moves(from, to);
         }
         moved

@@ -21,7 +21,6 @@ use crate::bot::conversation::core::Core;
 use crate::bot::conversation::flow_id::State;
 use crate::bot::conversation::position::first_id;
 use crate::bot::error::{BoxError, ConvoError};
-use crate::bot::events::Event;
 use crate::bot::services::live_chats::Live;
 use crate::bot::user_state::{SharedState, UserState};
 use crate::coordinator::error::LostReason;
@@ -52,10 +51,7 @@ impl Host for Scope {
     }
 
     fn reader(&self) -> Consistency<'_> {
-        match self.services().fenced_store {
-            true => Consistency::Under(self.turn()),
-            false => Consistency::Linearizable,
-        }
+        self.services().mode.consistency(self.turn())
     }
 
     fn lost_reason(&self) -> Option<LostReason> {
@@ -79,12 +75,11 @@ impl Host for Scope {
     }
 
     fn repeats_steps(&self) -> bool {
-        // Without durability, only a checkpointed conversation holds its replies.
-        self.services().durable || self.is_holding()
+        self.queues_replies()
     }
 
     fn can_upgrade(&self) -> bool {
-        self.services().fenced_store
+        self.services().mode.is_fenced()
     }
 
     fn restart_timeout(&self) {
@@ -210,11 +205,5 @@ impl TurnRun {
             self.scope.write_at_end(write);
         }
         unused
-    }
-
-    pub(crate) fn report_unused_calls(&self, names: Vec<String>) {
-        for name in names {
-            self.runtime.events.emit(Event::CallUnused { key: self.chat(), name });
-        }
     }
 }

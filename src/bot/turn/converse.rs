@@ -1,7 +1,6 @@
 //! Conversations under a turn: fed, cancelled, switched, timed out.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use serde_json::Value;
 
@@ -9,7 +8,7 @@ use tracing::Instrument;
 
 use super::early_commit::Progress;
 use super::run_step::{Driven, drive};
-use super::state::{End, Fresh, OpenConversation, TurnRun};
+use super::state::{End, Fresh, TurnRun};
 use crate::bot::command::is_typed;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::code::{BeginError, Ended, StartPoint};
@@ -19,8 +18,8 @@ use crate::bot::conversation::flow_id::Entering;
 use crate::bot::conversation::log::Log;
 use crate::bot::conversation::recorder::Recorder;
 use crate::bot::conversation::timeouts::Due;
-use crate::bot::error::{BoxError, ConvoError, RuntimeError, ServiceFailure};
-use crate::bot::services::live_chats::{Held, Live};
+use crate::bot::error::{BoxError, ConvoError, EnterError, RuntimeError, ServiceFailure};
+use crate::bot::services::live_chats::Live;
 use crate::content::Content;
 
 /// A conversation under way, and the record of how far it is stored.
@@ -40,7 +39,7 @@ impl TurnRun {
         initial: Option<Value>,
     ) -> Result<Box<Live>, BeginError> {
         let trail = fresh.trail.remembering(!flow.plan.back.is_empty());
-        let records = flow.plan.persistent && self.runtime.durable;
+        let records = flow.plan.persistent && self.runtime.mode.is_journaled();
         let recorder = Recorder::new(records, fresh.log, fresh.goal);
         let core = Core::new(fresh.id, fresh.visit, replay, trail, recorder);
         core.log_if(|| self.runtime.has_durable_steps());
@@ -48,6 +47,30 @@ impl TurnRun {
         self.begin_calls(&core);
         let flow = flow.clone();
         Ok(Box::new(Live { flow, core, running, row: None, initial, stored: None, sleeper: None }))
+    }
+
+    /// Begins the conversation a handler asked for.
+    pub(crate) async fn enter(&self, entering: Entering, ctx: &Ctx) -> End {
+        let fresh = Fresh::new(self.scope.origin(), 0);
+        match self.begin(entering, fresh) {
+            Ok(live) => self.converse(live, Vec::new(), true, ctx.is_changed()).await,
+            Err(source) => End::Failed(RuntimeError::Enter { chat: self.chat(), source }),
+        }
+    }
+
+    /// A conversation at its beginning.
+    pub(crate) fn begin(&self, entering: Entering, fresh: Fresh) -> Result<Box<Live>, EnterError> {
+        let name = entering.flow.to_owned();
+        let Some(flow) = self.runtime.flows.get(entering.flow) else {
+            return Err(EnterError::UnknownFlow { flow: name });
+        };
+        let keeps = self.runtime.keeps_initial();
+        let initial = keeps.then(|| flow.encode(&*entering.state)).flatten();
+        let from = StartPoint::Entry(entering.state);
+        self.live(flow, fresh, None, from, initial).map_err(|error| match error {
+            BeginError::Undecodable(why) => EnterError::State { flow: name, why },
+            _ => EnterError::OtherState { flow: name },
+        })
     }
 
     /// Gives the message to the conversation that waits in memory.
@@ -87,10 +110,11 @@ impl TurnRun {
         let id = format!("{}/{id}/cancel", self.scope.chat());
         // Who hears that it is over is not asked on.
         self.scope.hold();
-        Some(match Box::pin(self.scope.send(id.clone(), reply.into())).await {
-            Ok(()) => End::Over,
-            Err(source) => End::Failed(RuntimeError::Send { chat: self.chat(), id, source }),
-        })
+        Some(
+            Box::pin(self.scope.send_own(id, reply.into()))
+                .await
+                .map_or_else(End::Failed, |()| End::Over),
+        )
     }
 
     /// Lets a conversation's own code see why it ends; it can say nothing any more.
@@ -101,7 +125,7 @@ impl TurnRun {
         if let Driven::Panicked(what) = run.await {
             let place = format!("step {} of flow {}", live.core.step().0, live.flow.plan.name);
             if let End::Failed(error) = self.panicked(place, what) {
-                self.runtime.events.error(Some(self.chat()), error);
+                self.scope.report(error);
             }
         }
     }
@@ -158,17 +182,8 @@ impl TurnRun {
         let FlowOptions { timeout, step_timeout, .. } = *live.flow.options(&live.core);
         live.core.set_timeout(timeout.or(self.runtime.conversation_timeout));
         self.scope.set_step_timeout(step_timeout);
-        self.scope.set_stop_words(&self.runtime.routes.stop_words(), self.requires_mention());
-        let progress = Progress {
-            runtime: self.runtime.clone(),
-            scope: self.scope.clone(),
-            core: live.core.clone(),
-            flow: live.flow.clone(),
-            initial: live.initial.clone(),
-            hooked,
-            stored: parking_lot::Mutex::new(live.stored),
-            refused: AtomicBool::new(false),
-        };
+        self.scope.stops().set_words(&self.runtime.routes.stop_words(), self.requires_mention());
+        let progress = Progress::new(self, &live, hooked);
         Run { live, progress: Arc::new(progress) }
     }
 
@@ -271,27 +286,6 @@ impl TurnRun {
         }
     }
 
-    /// A wait is due for something (guarantee B6): the copy in memory acts only where it still is the
-    /// chat's conversation, and is dropped otherwise.
-    pub(crate) async fn timer(&self, held: &mut Held, wait: u64) {
-        let live = match self.look(held).await {
-            Ok(OpenConversation::Memory(live)) => live,
-            Ok(_) => return,
-            Err(error) => {
-                self.runtime.events.error(Some(self.chat()), error);
-                return self.put_later(held);
-            }
-        };
-        let Some(live) = Box::pin(self.unless_paused(live, held)).await else { return };
-        let due = live.core.due(wait, self.runtime.clock.now());
-        if due == Due::Nothing {
-            self.put(held, live);
-            return self.scope.turn().keep(self.scope.said_so_far());
-        }
-        let end = self.act_on(due, live).await;
-        self.finish(end, held).await;
-    }
-
     /// Takes the action of a timer in a conversation that is in memory.
     pub(super) async fn act_on(&self, due: Due, live: Box<Live>) -> End {
         self.hold_for(&live.flow, &live.core);
@@ -323,7 +317,7 @@ impl TurnRun {
     ) {
         if let Err(source) = core.say_in(&*self.scope, content.into()).await {
             let error = self.step_error(flow, core.step().0, source.into());
-            self.runtime.events.error(Some(self.chat()), error);
+            self.scope.report(error);
         }
     }
 

@@ -67,4 +67,12 @@ impl<S> Convo<S> {
     pub fn fence(&self) -> Result<Fence, ConvoError> {
         Ok(self.turn_scope()?.fence())
     }
+
+    /// Returns `true` if the user has stopped the current turn, with a stop button or with a
+    /// [stop word](crate::Route::stop_on) of any route. See [`Ctx::is_stopped`](crate::Ctx::is_stopped).
+    pub async fn is_stopped(&self) -> Result<bool, ConvoError> {
+        let scope = self.turn_scope()?;
+        // The replayed code belongs to an earlier turn.
+        Ok(!self.core().is_replaying() && scope.stops().is_stopped().await)
+    }
 }

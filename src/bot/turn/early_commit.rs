@@ -16,12 +16,14 @@ use serde_json::Value;
 use super::run_step::{Early, Flush, Wants};
 use super::runtime::Runtime;
 use super::scope::{Scope, Stored};
-use crate::bot::chat_state::StateHost;
+use super::state::TurnRun;
+use crate::bot::chat_state::{self, StateHost};
 use crate::bot::conversation::checkpoint;
 use crate::bot::conversation::checkpoint::{Checkpoint, Keeping, Stub, Writing};
 use crate::bot::conversation::core::{Core, MidStep};
 use crate::bot::conversation::flow::AnyFlow;
 use crate::bot::handover::{Fallback, Flows, TTL};
+use crate::bot::services::live_chats::Live;
 use crate::coordinator::error::LostReason;
 use crate::store::{CommitError, Op};
 
@@ -45,7 +47,8 @@ impl Runtime {
 
     /// Whether a conversation's first state is kept, for a fallback that may want it.
     pub(crate) fn keeps_initial(&self) -> bool {
-        matches!(self.handover.fallback, Fallback::Restart | Fallback::Function(_))
+        self.coordinated
+            && matches!(self.handover.fallback, Fallback::Restart | Fallback::Function(_))
     }
 
     /// How long an ephemeral checkpoint lives that is written now: never shorter than its wait.
@@ -73,6 +76,19 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
+    pub(super) fn new(run: &TurnRun, live: &Live, hooked: bool) -> Self {
+        Self {
+            runtime: run.runtime.clone(),
+            scope: run.scope.clone(),
+            core: live.core.clone(),
+            flow: live.flow.clone(),
+            initial: live.initial.clone(),
+            hooked,
+            stored: Mutex::new(live.stored),
+            refused: AtomicBool::new(false),
+        }
+    }
+
     /// What the checkpoint would say that it does not; `None` where there is nothing.
     fn unwritten(&self) -> Option<(u32, MidStep)> {
         let now = self.core.midway()?;
@@ -104,7 +120,7 @@ impl Progress {
             cause: self.scope.wait_message_id().filter(|_| midway),
         };
         let value = change(Checkpoint::of(&self.flow, &self.core, &writing)?).encode()?;
-        let expires = keeping == Keeping::Ephemeral && !self.scope.pauses();
+        let expires = keeping == Keeping::Ephemeral && !self.scope.handoff().pauses();
         let ttl_ms = expires.then(|| self.runtime.ttl_ms(&self.flow, &self.core));
         let row = checkpoint::row(self.scope.chat());
         Ok(Op::Put { row, value, expect: self.scope.expect(), ttl_ms })
@@ -163,9 +179,10 @@ impl Progress {
         let puts = put.is_some();
         let said = self.scope.take_said();
         // A retry from this checkpoint skips the code that has set this state.
-        let state = now.filter(|_| puts && self.runtime.fenced_store);
+        let state = now.filter(|_| puts && self.runtime.mode.is_fenced());
         let state = state.and_then(|place| self.scope.staged().before(place));
-        let writes = put.into_iter().chain(state.map(|json| self.scope.state_write(json)));
+        let writes =
+            put.into_iter().chain(state.map(|json| chat_state::put(self.scope.chat(), json)));
         match self.scope.commit_said(writes.collect(), &said).await {
             Ok(revisions) => {
                 if let Some(revision) = revisions.first().filter(|_| puts) {
@@ -185,7 +202,9 @@ impl Progress {
                 self.scope.put_back(said);
                 self.refused.store(puts, Ordering::Release);
                 match error {
-                    CommitError::OutcomeUnknown { .. } if puts && !self.runtime.fenced_store => {
+                    CommitError::OutcomeUnknown { .. }
+                        if puts && !self.runtime.mode.is_fenced() =>
+                    {
                         // Without a fence, what is there can only be learned by another turn.
                         return Err(LostReason::Superseded);
                     }

@@ -8,17 +8,18 @@
 use std::sync::Once;
 use std::time::Duration;
 
+use super::addressing::{as_next, is_for_routes};
 use super::state::{End, OpenConversation, TurnRun};
+use super::taps::Tapped;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::shown::CALLBACK;
 use crate::bot::delivery::gathered::{Gathered, Journaled, Part, encode};
 use crate::bot::delivery::record::OWN_KINDS;
-use crate::bot::error::RuntimeError;
 use crate::bot::route::Routed;
 use crate::bot::services::Phase;
 use crate::coordinator::Admit;
 use crate::store::{CommitError, JournalRecord, Op, StoreError};
-use crate::types::{Message, TicketId};
+use crate::types::{ChatKey, Message, TicketId};
 
 /// The number of messages in a batch.
 const MESSAGES_MAX: usize = 50;
@@ -46,18 +47,25 @@ fn warn_of_no_support() {
     });
 }
 
-impl TurnRun {
+/// The messages that a turn's message carries, until a handler or the next message takes them.
+pub(super) struct Batch(Option<Box<Gathered>>);
+
+impl Batch {
+    pub(super) fn new(gathered: Option<Box<Gathered>>) -> Self {
+        Self(gathered)
+    }
+
     /// Returns `true` if the message has passed the hooks in an earlier turn.
     pub(super) fn is_requeued(&self) -> bool {
-        self.gathered.lock().as_ref().is_some_and(|gathered| gathered.requeued.is_some())
+        self.0.as_ref().is_some_and(|gathered| gathered.requeued.is_some())
     }
 
     /// Gives a retry the message that the hooks had produced when the batch was fixed. `received` is the message
     /// before the hooks.
-    pub(super) fn restore_fixed(&self, ctx: &mut Ctx, received: &Message) {
-        match self.gathered.lock().as_deref() {
+    pub(super) fn restore_fixed(&self, run: &TurnRun, ctx: &mut Ctx, received: &Message) {
+        match self.0.as_deref() {
             Some(Gathered { hooked: Some(hooked), .. }) => ctx.set_heard(hooked.clone()),
-            Some(Gathered { is_fixed: true, .. }) if self.tap().is_none() => {
+            Some(Gathered { is_fixed: true, .. }) if Tapped::of(run).is_none() => {
                 ctx.set_received(received.clone());
             }
             _ => {}
@@ -65,191 +73,195 @@ impl TurnRun {
     }
 
     /// Waits for further messages if the route gathers them.
-    pub(super) async fn gather(&self, routed: &Routed, ctx: &Ctx) -> Result<Next, End> {
+    pub(super) async fn gather(
+        &mut self,
+        run: &TurnRun,
+        routed: &Routed,
+        ctx: &Ctx,
+    ) -> Result<Next, End> {
         let quiet = routed.gather();
         if quiet.is_none() && routed.stop_words().is_none() {
             return Ok(Next::Handle);
         }
         if routed.is_stop_word(ctx.message()) {
-            self.scope.remember_input(&[]);
+            run.scope.remember_input(&[]);
             return Ok(Next::Skip);
         }
-        if !self.scope.can_see_queue() || self.scope.journaled().is_none() {
+        if !run.scope.stops().can_see_queue() {
             warn_of_no_support();
             return Ok(Next::Handle);
         }
         match quiet {
-            Some(quiet) => Box::pin(self.pass_on_or_fix(routed, quiet, ctx)).await,
+            Some(quiet) => Box::pin(self.pass_on_or_fix(run, routed, quiet, ctx)).await,
             None => Ok(Next::Handle),
         }
     }
 
     async fn pass_on_or_fix(
-        &self,
+        &mut self,
+        run: &TurnRun,
         routed: &Routed,
         quiet: Duration,
         ctx: &Ctx,
     ) -> Result<Next, End> {
-        let mut gathered = self.gathered.lock().as_deref().cloned().unwrap_or_default();
+        let mut gathered = self.0.as_deref().cloned().unwrap_or_default();
         if gathered.is_fixed {
             return Ok(Next::Handle);
         }
-        let may_grow = self.is_for(routed, ctx.message())
-            && self.tap().is_none()
+        let may_grow = is_for(run, routed, ctx.message())
+            && Tapped::of(run).is_none()
             && !ctx.is_entering()
-            && self.are_for(routed, &gathered.others)
+            && are_for(run, routed, &gathered.others)
             && gathered.others.len() + 1 < MESSAGES_MAX;
-        let now_ms = self.runtime.store.now_ms();
+        let now_ms = run.runtime.store.now_ms();
         let since_ms = *gathered.since_ms.get_or_insert(now_ms);
         let waited = Duration::from_millis(now_ms.saturating_sub(since_ms));
         let wait = quiet.min((quiet * PERIODS_MAX).saturating_sub(waited));
-        let next = match self.next_message(if may_grow { wait } else { Duration::ZERO }).await {
+        let next = match next_message(run, if may_grow { wait } else { Duration::ZERO }).await {
             Ok(next) => next.filter(|_| may_grow),
             Err(StoreError::Unsupported { .. }) => {
                 warn_of_no_support();
                 return Ok(Next::Handle);
             }
             Err(source) => {
-                self.scope.check().map_err(End::Lost)?;
-                return Err(End::Failed(RuntimeError::Store { chat: self.chat(), source }));
+                run.scope.check().map_err(End::Lost)?;
+                return Err(End::Failed(run.scope.read_error(source)));
             }
         };
-        self.scope.check().map_err(End::Lost)?;
-        if let Some(write) = next.and_then(|next| self.move_into(routed, &gathered, ctx, next)) {
-            self.scope.write_at_end(write);
-            self.scope.remember_input(&[]);
-            self.scope.leave_stops();
-            *self.gathered.lock() = None;
+        run.scope.check().map_err(End::Lost)?;
+        if let Some(write) = next.and_then(|next| move_into(run, routed, &gathered, ctx, next)) {
+            run.scope.write_at_end(write);
+            run.scope.remember_input(&[]);
+            run.scope.stops().leave();
+            self.0 = None;
             return Ok(Next::Skip);
         }
-        self.fix(gathered, ctx).await.map(|()| Next::Handle)
-    }
-
-    /// Returns the next message of the chat, and waits up to `wait` for one.
-    async fn next_message(
-        &self,
-        wait: Duration,
-    ) -> Result<Option<(TicketId, JournalRecord)>, StoreError> {
-        let (store, turn) = (&self.runtime.store, self.scope.turn());
-        if !wait.is_zero() {
-            tokio::select! {
-                biased;
-                _ = turn.lost() => {}
-                arrived = store.wait_for_message(turn.key(), turn.ticket()) => arrived?,
-                () = self.runtime.clock.sleep_until(self.scope.now() + wait) => {}
-                () = self.runtime.reached(Phase::Closing) => {}
-            }
-        }
-        Ok(store.waiting_messages(turn.key(), turn.ticket(), 1).await?.pop())
-    }
-
-    /// Returns `true` if the message can be part of a batch of this route.
-    fn is_for(&self, routed: &Routed, message: &Message) -> bool {
-        let is_special = message.kind.starts_with(OWN_KINDS)
-            || message.kind == CALLBACK
-            || message.choice().is_some()
-            || (message.text.starts_with('/') && !routed.is_command())
-            || routed.is_stop_word(message);
-        let is_routed = || {
-            let found = self.runtime.routes.find(message, false);
-            routed.is_handoff() || found.is_some_and(|found| std::ptr::eq(found, routed))
-        };
-        !is_special && is_routed()
-    }
-
-    fn are_for(&self, routed: &Routed, parts: &[Part]) -> bool {
-        parts.iter().all(|part| self.is_for(routed, &part.message))
-    }
-
-    fn own_part(&self, gathered: &Gathered, ctx: &Ctx) -> Part {
-        let ticket = gathered.requeued.unwrap_or(self.scope.turn().ticket().0);
-        Part { ticket, message: ctx.message().clone() }
-    }
-
-    /// Returns the write that moves this turn's messages into the next one, if they can join it.
-    fn move_into(
-        &self,
-        routed: &Routed,
-        own: &Gathered,
-        ctx: &Ctx,
-        (ticket, record): (TicketId, JournalRecord),
-    ) -> Option<Op> {
-        let Journaled { message, gathered, retried } = Journaled::decode(&record.body).ok()?;
-        let mut next = gathered.map(|gathered| *gathered).unwrap_or_default();
-        let seen = self.as_next(message.clone(), ctx.message());
-        let is_ignored = !routed.is_handoff() && !self.is_for_routes(&seen);
-        if next.is_fixed || is_ignored || !self.is_for(routed, &seen) {
-            return None;
-        }
-        next.others.extend(own.others.iter().cloned().chain([self.own_part(own, ctx)]));
-        next.since_ms = next.since_ms.into_iter().chain(own.since_ms).min();
-        let body = encode(&message, &next, retried)?;
-        (next.others.len() < MESSAGES_MAX && body.len() <= BYTES_MAX)
-            .then(|| Op::amend(ticket, body))
-    }
-
-    /// Stores that the batch is complete. Without this, a retry could not tell that the handler has already run.
-    async fn fix(&self, mut gathered: Gathered, ctx: &Ctx) -> Result<(), End> {
-        let (message, retried) = (self.scope.message(), self.scope.retried);
-        gathered.is_fixed = true;
-        gathered.hooked = ctx.is_changed().then(|| ctx.message().clone());
-        // A message that does not fit is too large to be passed on, so its batch cannot change either.
-        let Some(body) = encode(message, &gathered, retried) else { return Ok(()) };
-        let write = [Op::amend(self.scope.turn().ticket(), body)];
-        loop {
-            let source = match self.written(&write).await {
-                Ok(_) => return Ok(()),
-                Err(source) => source,
-            };
-            self.scope.check().map_err(End::Lost)?;
-            if !matches!(source, CommitError::OutcomeUnknown { .. }) {
-                return Err(End::Failed(RuntimeError::Commit { chat: self.chat(), source }));
-            }
-            self.pause(Duration::from_millis(100)).await;
-        }
+        fix(run, gathered, ctx).await.map(|()| Next::Handle)
     }
 
     /// Gives the carried messages to a handler that gathers them.
-    pub(super) fn take_gathered(&self, routed: &Routed, ctx: &mut Ctx) {
+    pub(super) fn hand_over(&mut self, run: &TurnRun, routed: &Routed, ctx: &mut Ctx) {
         if !routed.may_gather() {
             return;
         }
-        let mut gathered = self.gathered.lock();
-        let Some(gathered) = gathered.as_deref_mut() else { return };
-        if gathered.others.is_empty() || !self.are_for(routed, &gathered.others) {
+        let Some(gathered) = self.0.as_deref_mut() else { return };
+        if gathered.others.is_empty() || !are_for(run, routed, &gathered.others) {
             return;
         }
         let mut parts = std::mem::take(&mut gathered.others);
-        parts.push(self.own_part(gathered, ctx));
+        parts.push(own_part(run, gathered, ctx));
         parts.sort_by_key(|part| part.ticket);
         // The chat may have had another key when they arrived.
-        let in_chat = |part: Part| Message { chat: self.scope.chat().clone(), ..part.message };
+        let in_chat = |part: Part| Message { chat: run.scope.chat().clone(), ..part.message };
         let messages: Vec<Message> = parts.into_iter().map(in_chat).collect();
-        self.scope.remember_input(&messages);
+        run.scope.remember_input(&messages);
         ctx.set_batch(messages);
     }
 
     /// Accounts for the carried messages if an earlier attempt gave them to a handler that then entered a flow.
-    pub(super) fn take_gathered_again(&self, found: &OpenConversation, ctx: &Ctx) {
-        let is_fixed = self.gathered.lock().as_ref().is_some_and(|gathered| gathered.is_fixed);
+    pub(super) fn hand_over_again(&mut self, run: &TurnRun, found: &OpenConversation, ctx: &Ctx) {
+        let is_fixed = self.0.as_ref().is_some_and(|gathered| gathered.is_fixed);
         if is_fixed
-            && matches!(found, OpenConversation::Stored(its) if self.was_written_for_this(its))
-            && let Some(routed) = self.runtime.routes.find(ctx.message(), false)
+            && matches!(found, OpenConversation::Stored(its) if run.was_written_for_this(its))
+            && let Some(routed) = run.runtime.routes.find(ctx.message(), false)
         {
-            let mut copy = Ctx::new(self.scope.clone(), self.runtime.services.clone());
+            let mut copy = run.ctx();
             copy.set_received(ctx.message().clone());
-            self.take_gathered(routed, &mut copy);
+            self.hand_over(run, routed, &mut copy);
         }
     }
 
     /// Returns the write that queues the carried messages again, if no handler has taken them.
-    pub(super) fn requeue(&self) -> Option<Op> {
-        let Gathered { mut others, since_ms, .. } = *self.gathered.lock().take()?;
+    pub(super) fn requeue(self, chat: &ChatKey) -> Option<Op> {
+        let Gathered { mut others, since_ms, .. } = *self.0?;
         others.sort_by_key(|part| part.ticket);
         let Part { ticket, message } = (!others.is_empty()).then(|| others.remove(0))?;
         let rest = Gathered { others, since_ms, requeued: Some(ticket), ..Gathered::default() };
         let body = encode(&message, &rest, None).expect("a part of a stored batch can be stored");
-        let (chat, id) = (self.scope.chat(), format!("gathered-{}", crate::env::uuid()));
+        let id = format!("gathered-{}", crate::env::uuid());
         Some(Op::Post(Admit { id, channel: chat.channel.clone(), chat: chat.canonical(), body }))
+    }
+}
+
+/// Returns the next message of the chat, and waits up to `wait` for one.
+async fn next_message(
+    run: &TurnRun,
+    wait: Duration,
+) -> Result<Option<(TicketId, JournalRecord)>, StoreError> {
+    let (store, turn) = (&run.runtime.store, run.scope.turn());
+    if !wait.is_zero() {
+        tokio::select! {
+            biased;
+            _ = turn.lost() => {}
+            arrived = store.wait_for_message(turn.key(), turn.ticket()) => arrived?,
+            () = run.runtime.clock.sleep_until(run.scope.now() + wait) => {}
+            () = run.runtime.reached(Phase::Closing) => {}
+        }
+    }
+    Ok(store.waiting_messages(turn.key(), turn.ticket(), 1).await?.pop())
+}
+
+/// Returns `true` if the message can be part of a batch of this route.
+fn is_for(run: &TurnRun, routed: &Routed, message: &Message) -> bool {
+    let is_special = message.kind.starts_with(OWN_KINDS)
+        || message.kind == CALLBACK
+        || message.choice().is_some()
+        || (message.text.starts_with('/') && !routed.is_command())
+        || routed.is_stop_word(message);
+    let is_routed = || {
+        let found = run.runtime.routes.find(message, false);
+        routed.is_handoff() || found.is_some_and(|found| std::ptr::eq(found, routed))
+    };
+    !is_special && is_routed()
+}
+
+fn are_for(run: &TurnRun, routed: &Routed, parts: &[Part]) -> bool {
+    parts.iter().all(|part| is_for(run, routed, &part.message))
+}
+
+fn own_part(run: &TurnRun, gathered: &Gathered, ctx: &Ctx) -> Part {
+    let ticket = gathered.requeued.unwrap_or(run.scope.turn().ticket().0);
+    Part { ticket, message: ctx.message().clone() }
+}
+
+/// Returns the write that moves this turn's messages into the next one, if they can join it.
+fn move_into(
+    run: &TurnRun,
+    routed: &Routed,
+    own: &Gathered,
+    ctx: &Ctx,
+    (ticket, record): (TicketId, JournalRecord),
+) -> Option<Op> {
+    let Journaled { message, gathered, retried } = Journaled::decode(&record.body).ok()?;
+    let mut next = gathered.map(|gathered| *gathered).unwrap_or_default();
+    let seen = as_next(run, message.clone(), ctx.message());
+    let is_ignored = !routed.is_handoff() && !is_for_routes(run, &seen);
+    if next.is_fixed || is_ignored || !is_for(run, routed, &seen) {
+        return None;
+    }
+    next.others.extend(own.others.iter().cloned().chain([own_part(run, own, ctx)]));
+    next.since_ms = next.since_ms.into_iter().chain(own.since_ms).min();
+    let body = encode(&message, &next, retried)?;
+    (next.others.len() < MESSAGES_MAX && body.len() <= BYTES_MAX).then(|| Op::amend(ticket, body))
+}
+
+/// Stores that the batch is complete. Without this, a retry could not tell that the handler has already run.
+async fn fix(run: &TurnRun, mut gathered: Gathered, ctx: &Ctx) -> Result<(), End> {
+    let (message, retried) = (run.scope.message(), run.scope.retried);
+    gathered.is_fixed = true;
+    gathered.hooked = ctx.is_changed().then(|| ctx.message().clone());
+    // A message that does not fit is too large to be passed on, so its batch cannot change either.
+    let Some(body) = encode(message, &gathered, retried) else { return Ok(()) };
+    let write = [Op::amend(run.scope.turn().ticket(), body)];
+    loop {
+        let source = match run.scope.write_now(&write).await {
+            Ok(_) => return Ok(()),
+            Err(source) => source,
+        };
+        run.scope.check().map_err(End::Lost)?;
+        if !matches!(source, CommitError::OutcomeUnknown { .. }) {
+            return Err(End::Failed(run.scope.commit_error(source)));
+        }
+        run.scope.wait(Duration::from_millis(100), Phase::Cutting).await;
     }
 }

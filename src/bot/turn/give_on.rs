@@ -13,19 +13,18 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::state::{OpenConversation, TurnRun};
+use super::state::{End, Exit, OpenConversation, TurnRun};
 use crate::bot::context::Ctx;
 use crate::bot::error::RuntimeError;
 use crate::bot::events::Interruption;
 use crate::bot::handover::{Fallback, Interrupted};
 use crate::bot::services::Phase;
-use crate::bot::services::live_chats::Held;
 use crate::store::row_kinds::ROUTING;
-use crate::store::{Consistency, Expect, Op, RowKey};
+use crate::store::{Expect, Op, RowKey};
 use crate::types::{Incarnation, TicketId};
 
 /// How long a message waits for a replica that knows its conversation.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// How often it looks for one that has come.
 const LOOK: Duration = Duration::from_millis(200);
 /// How long the note of who has looked is kept.
@@ -56,102 +55,75 @@ pub(crate) enum Given {
     Here { waited: bool },
 }
 
-impl TurnRun {
-    /// What the message meets, where it is this replica's to decide about that; `None` where the message is
-    /// dealt with.
-    pub(crate) async fn for_here(
-        &self,
-        found: OpenConversation,
-        ctx: &Ctx,
-        held: &mut Held,
-    ) -> Option<OpenConversation> {
-        let lost = match &found {
-            OpenConversation::Nothing | OpenConversation::Memory(_) => return Some(found),
-            OpenConversation::Garbage(_) => ("?".to_owned(), Interruption::Undecodable),
-            OpenConversation::Stored(checkpoint) => match self.revive(checkpoint, ctx) {
-                Err((reason, _)) if checkpoint.stub.is_none() => (checkpoint.flow.clone(), reason),
-                _ => return Some(found),
-            },
-        };
-        let waited = match self.give_on().await {
-            Ok(Given::Away) => return None,
-            Ok(Given::Here { waited }) => waited,
-            Err(error) => {
-                self.failed(error).await;
-                return None;
-            }
-        };
-        if !waited || !matches!(self.runtime.handover.fallback, Fallback::Drop) {
-            return Some(found);
-        }
-        // Who was kept waiting is told, and does not hear an answer to something else.
-        let (name, reason) = lost;
-        let lost = Interrupted { name, reason, step: None, state: None, initial: None };
-        let end = Box::pin(self.notify(lost, ctx)).await;
-        self.finish(end, held).await;
-        None
+/// Ends the turn if another replica may be able to resume a conversation that this one cannot.
+pub(super) async fn if_unknown(run: &TurnRun, found: &mut OpenConversation, ctx: &Ctx) -> Exit<()> {
+    let lost = match &*found {
+        OpenConversation::Nothing | OpenConversation::Memory(_) => return Ok(()),
+        OpenConversation::Garbage(_) => ("?".to_owned(), Interruption::Undecodable),
+        OpenConversation::Stored(checkpoint) => match run.revive(checkpoint, ctx) {
+            Err((reason, _)) if checkpoint.stub.is_none() => (checkpoint.flow.clone(), reason),
+            _ => return Ok(()),
+        },
+    };
+    let given = Box::pin(give_on(run, PATIENCE)).await.map_err(End::NotRun)?;
+    let Given::Here { waited } = given else { return Err(End::Skipped) };
+    if !waited || !matches!(run.runtime.handover.fallback, Fallback::Drop) {
+        return Ok(());
     }
+    // Who was kept waiting is told, and does not hear an answer to something else.
+    let (name, reason) = lost;
+    let lost = Interrupted { name, reason, step: None, state: None, initial: None };
+    Err(Box::pin(run.notify(lost, ctx)).await)
+}
 
-    /// Gives the message to another replica, where one has not looked at it yet.
-    pub(crate) async fn give_on(&self) -> Result<Given, RuntimeError> {
-        self.give_on_within(PATIENCE).await
+/// Passes the message to a replica that has not seen it, and waits up to `patience` for one that is restarting.
+pub(super) async fn give_on(run: &TurnRun, patience: Duration) -> Result<Given, RuntimeError> {
+    let (turn, coordinator) = (run.scope.turn(), &run.runtime.coordinator);
+    if run.scope.journaled().is_none() {
+        return Ok(Given::Here { waited: false });
     }
-
-    /// Like `give_on`, but does not wait for a replica that may be restarting.
-    pub(crate) async fn give_on_now(&self) -> Result<Given, RuntimeError> {
-        self.give_on_within(Duration::ZERO).await
-    }
-
-    async fn give_on_within(&self, patience: Duration) -> Result<Given, RuntimeError> {
-        let (turn, coordinator) = (self.scope.turn(), &self.runtime.coordinator);
-        if self.scope.journaled().is_none() || !self.runtime.fenced_store {
-            return Ok(Given::Here { waited: false });
-        }
-        let row = ROUTING.of(self.scope.chat());
-        let mut looked = self.looked(&row).await?;
-        looked.by.push(turn.incarnation());
-        loop {
-            let others = coordinator.others();
-            if let Some(next) = others.into_iter().find(|other| !looked.by.contains(other)) {
-                self.note(&row, &looked).await?;
-                if coordinator.reassign(turn, next).await || turn.check().is_err() {
-                    tracing::debug!(chat = %self.scope.shown(), to = %next, "forwarded a message to another replica, which may be able to resume its \
+    let row = ROUTING.of(run.scope.chat());
+    let mut looked = load(run, &row).await?;
+    looked.by.push(turn.incarnation());
+    loop {
+        let others = coordinator.others();
+        if let Some(next) = others.into_iter().find(|other| !looked.by.contains(other)) {
+            note(run, &row, &looked).await?;
+            if coordinator.reassign(turn, next).await || turn.check().is_err() {
+                tracing::debug!(chat = %run.scope.shown(), to = %next, "forwarded a message to another replica, which may be able to resume its \
                          conversation");
-                    return Ok(Given::Away);
-                }
-                looked.by.push(next); // It ended meanwhile.
-                continue;
+                return Ok(Given::Away);
             }
-            let waited = Duration::from_millis(looked.waited_ms);
-            if !looked.may_come() || waited >= patience {
-                return Ok(Given::Here { waited: looked.waited_ms > 0 });
-            }
-            let began = self.runtime.clock.now();
-            tokio::select! {
-                biased;
-                _ = turn.lost() => return Ok(Given::Away),
-                // Whoever has it next begins again.
-                () = self.runtime.reached(Phase::Closing) => return Ok(Given::Away),
-                () = self.runtime.clock.sleep_until(began + LOOK) => {}
-            }
-            looked.waited_ms += (self.runtime.clock.now() - began).as_millis() as u64;
+            looked.by.push(next); // It ended meanwhile.
+            continue;
         }
+        let waited = Duration::from_millis(looked.waited_ms);
+        if !looked.may_come() || waited >= patience {
+            return Ok(Given::Here { waited: looked.waited_ms > 0 });
+        }
+        let began = run.runtime.clock.now();
+        tokio::select! {
+            biased;
+            _ = turn.lost() => return Ok(Given::Away),
+            // Whoever has it next begins again.
+            () = run.runtime.reached(Phase::Closing) => return Ok(Given::Away),
+            () = run.runtime.clock.sleep_until(began + LOOK) => {}
+        }
+        looked.waited_ms += (run.runtime.clock.now() - began).as_millis() as u64;
     }
+}
 
-    async fn looked(&self, row: &RowKey) -> Result<Looked, RuntimeError> {
-        let turn = self.scope.turn();
-        let stored = self.runtime.store.read(row, Consistency::Under(turn)).await;
-        let stored = stored.map_err(|source| RuntimeError::Store { chat: self.chat(), source })?;
-        let stored = stored.and_then(|row| serde_json::from_slice::<Looked>(&row.value).ok());
-        let (ticket, before) = (turn.ticket(), turn.previous_holder());
-        let new = || Looked { ticket, before, by: Vec::new(), waited_ms: 0 };
-        Ok(stored.filter(|looked| looked.ticket == ticket).unwrap_or_else(new))
-    }
+async fn load(run: &TurnRun, row: &RowKey) -> Result<Looked, RuntimeError> {
+    let turn = run.scope.turn();
+    let stored: Option<Looked> = run.scope.read_json(row).await?;
+    let (ticket, before) = (turn.ticket(), turn.previous_holder());
+    let new = || Looked { ticket, before, by: Vec::new(), waited_ms: 0 };
+    Ok(stored.filter(|looked| looked.ticket == ticket).unwrap_or_else(new))
+}
 
-    async fn note(&self, row: &RowKey, looked: &Looked) -> Result<(), RuntimeError> {
-        let value = serde_json::json!(looked).to_string().into_bytes();
-        let (row, expect, ttl_ms) = (row.clone(), Expect::Any, Some(NOTED_MS));
-        let written = self.written(&[Op::Put { row, value, expect, ttl_ms }]).await;
-        written.map(drop).map_err(|source| RuntimeError::Commit { chat: self.chat(), source })
-    }
+async fn note(run: &TurnRun, row: &RowKey, looked: &Looked) -> Result<(), RuntimeError> {
+    let value = serde_json::json!(looked).to_string().into_bytes();
+    let (row, expect, ttl_ms) = (row.clone(), Expect::Any, Some(NOTED_MS));
+    let written = run.scope.write_now(&[Op::Put { row, value, expect, ttl_ms }]).await;
+    written.map(drop).map_err(|source| run.scope.commit_error(source))
 }

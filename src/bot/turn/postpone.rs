@@ -16,9 +16,10 @@ use super::outages::Outage;
 use super::runtime::Runtime;
 use super::state::TurnRun;
 use crate::bot::error::{RuntimeError, ServiceFailure};
+use crate::bot::services::Phase;
 use crate::coordinator::{Lead, Turn};
 use crate::store::row_kinds::RETRY_DELAYS;
-use crate::store::{Consistency, Expect, Op, RowKey, StoreError};
+use crate::store::{Expect, Op, RowKey, StoreError};
 use crate::types::{Incarnation, TicketId};
 
 /// After this number of crashes, a message is retried alone.
@@ -88,13 +89,11 @@ fn crashes_row(turn: &Turn) -> RowKey {
 }
 
 async fn stored_crashes(runtime: &Runtime, turn: &Turn) -> Result<u32, StoreError> {
-    let how =
-        if runtime.fenced_store { Consistency::Under(turn) } else { Consistency::Linearizable };
-    let row = runtime.store.read(&crashes_row(turn), how).await?;
+    let row = runtime.store.read(&crashes_row(turn), runtime.mode.consistency(turn)).await?;
     Ok(row.and_then(|row| serde_json::from_slice(&row.value).ok()).unwrap_or(0))
 }
 
-/// The result of [`TurnRun::postpone`].
+/// The result of [`Rerun::postpone`].
 #[derive(PartialEq, Eq)]
 pub(super) enum Postponing {
     /// The turn has ended, and the message will be retried.
@@ -105,28 +104,23 @@ pub(super) enum Postponing {
     No,
 }
 
-impl TurnRun {
-    /// Returns `true` if no earlier turn on this replica can have handled the message.
-    pub(super) fn is_first_run(&self) -> bool {
-        self.attempt == 1 && self.rerun.is_none()
-    }
-
+impl Rerun {
     /// Ends the turn without using an attempt, if it has failed because of a service.
-    pub(super) async fn postpone(&self, error: Option<&RuntimeError>) -> Postponing {
+    pub(super) async fn postpone(&self, run: &TurnRun, error: Option<&RuntimeError>) -> Postponing {
         let failed = error.and_then(|error| Some((error.service_failure()?, error)));
-        let earlier = self.rerun.as_ref().and_then(|rerun| rerun.outage.as_ref());
+        let earlier = self.outage.as_ref();
         let is_still_down = |outage: &Outage| {
             failed.is_some_and(|(failure, _)| failure == ServiceFailure::Down(outage.service()))
         };
         if let Some(outage) = earlier.filter(|outage| !is_still_down(outage)) {
             outage.end();
         }
-        match failed.filter(|_| self.scope.journaled().is_some() && self.scope.check().is_ok()) {
+        match failed.filter(|_| run.scope.check().is_ok()) {
             None => Postponing::No,
-            Some((ServiceFailure::Crashed, error)) => Box::pin(self.after_crash(error)).await,
+            Some((ServiceFailure::Crashed, error)) => Box::pin(self.after_crash(run, error)).await,
             Some((ServiceFailure::Down(service), error)) => {
-                let now = self.runtime.clock.now();
-                let outage = self.runtime.outages.begin(service, earlier, now);
+                let now = run.runtime.clock.now();
+                let outage = run.runtime.outages.begin(service, earlier, now);
                 // The error itself names the chat, so it differs for each message.
                 let cause = match error {
                     RuntimeError::Handler { source, .. } | RuntimeError::Step { source, .. } => {
@@ -135,55 +129,53 @@ impl TurnRun {
                     _ => String::new(),
                 };
                 if outage.take_report(cause, now) {
-                    self.scope.report_failure(error.clone());
+                    run.scope.report_failure(error.clone());
                 }
-                Box::pin(self.return_message(Some(outage))).await
+                Box::pin(return_message(run, Some(outage))).await
             }
         }
     }
 
-    async fn after_crash(&self, error: &RuntimeError) -> Postponing {
-        let is_alone = self.rerun.as_ref().is_some_and(|rerun| rerun.isolation.is_some());
+    async fn after_crash(&self, run: &TurnRun, error: &RuntimeError) -> Postponing {
+        let is_alone = self.isolation.is_some();
         if is_alone {
-            self.pause(AFTER_CRASH).await;
+            run.scope.wait(AFTER_CRASH, Phase::Cutting).await;
         }
-        match self.count_crash().await {
+        match count_crash(run).await {
             Ok(crashes) if is_alone && crashes >= CRASHES_MAX => Postponing::GivenUp,
             Ok(_) => {
-                self.scope.report_failure(error.clone());
-                self.return_message(None).await
+                run.scope.report_failure(error.clone());
+                return_message(run, None).await
             }
             // An attempt is used instead, so the message cannot be retried indefinitely.
             Err(error) => {
-                self.scope.report_failure(error);
+                run.scope.report_failure(error);
                 Postponing::No
             }
         }
     }
+}
 
-    async fn count_crash(&self) -> Result<u32, RuntimeError> {
-        let turn = self.scope.turn();
-        let stored = stored_crashes(&self.runtime, turn).await;
-        let stored = stored.map_err(|source| RuntimeError::Store { chat: self.chat(), source })?;
-        let crashes = stored.saturating_add(1);
-        let (row, value) = (crashes_row(turn), crashes.to_string().into_bytes());
-        let put = Op::Put { row, value, expect: Expect::Any, ttl_ms: Some(CRASHES_TTL_MS) };
-        let written = self.written(&[put]).await;
-        written.map_err(|source| RuntimeError::Commit { chat: self.chat(), source })?;
-        Ok(crashes)
-    }
+async fn count_crash(run: &TurnRun) -> Result<u32, RuntimeError> {
+    let turn = run.scope.turn();
+    let stored = stored_crashes(&run.runtime, turn).await;
+    let stored = stored.map_err(|source| run.scope.read_error(source))?;
+    let crashes = stored.saturating_add(1);
+    let (row, value) = (crashes_row(turn), crashes.to_string().into_bytes());
+    let put = Op::Put { row, value, expect: Expect::Any, ttl_ms: Some(CRASHES_TTL_MS) };
+    let written = run.scope.write_now(&[put]).await;
+    written.map_err(|source| run.scope.commit_error(source))?;
+    Ok(crashes)
+}
 
-    async fn return_message(&self, outage: Option<Outage>) -> Postponing {
-        let turn = self.scope.turn();
-        // Before the commit, because the new turn can be granted before the commit returns.
-        self.runtime.postponed.insert(turn, outage);
-        if self.runtime.coordinator.reassign(turn, turn.incarnation()).await
-            || turn.check().is_err()
-        {
-            return Postponing::Done;
-        }
-        // The coordinator cannot reassign messages.
-        self.runtime.postponed.take(turn.ticket());
-        Postponing::No
+async fn return_message(run: &TurnRun, outage: Option<Outage>) -> Postponing {
+    let turn = run.scope.turn();
+    // Before the commit, because the new turn can be granted before the commit returns.
+    run.runtime.postponed.insert(turn, outage);
+    if run.runtime.coordinator.reassign(turn, turn.incarnation()).await || turn.check().is_err() {
+        return Postponing::Done;
     }
+    // The coordinator cannot reassign messages.
+    run.runtime.postponed.take(turn.ticket());
+    Postponing::No
 }

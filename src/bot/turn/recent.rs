@@ -3,13 +3,12 @@
 //! Both rows are written with the commit that ends a turn, so they cost no log entry of their own and
 //! another replica finds them.
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::state::TurnRun;
+use super::scope::Scope;
 use crate::bot::error::RuntimeError;
 use crate::store::row_kinds::{BUTTON_TITLES, RECENT_INPUT};
-use crate::store::{Authority, Consistency, Expect, Op, RowKey};
+use crate::store::{Expect, Op, RowKey};
 
 /// How long the latest input is retained. Telegram holds undelivered updates for as long.
 const INPUT_TTL_MS: u64 = 24 * 3_600_000;
@@ -40,76 +39,55 @@ pub(super) struct Album {
     pub(super) mentions_bot: bool,
 }
 
-impl TurnRun {
-    pub(super) async fn recent_input(&self) -> Result<RecentInput, RuntimeError> {
-        self.read_record(&RECENT_INPUT.of(self.scope.chat())).await
-    }
+pub(super) async fn recent_input(scope: &Scope) -> Result<RecentInput, RuntimeError> {
+    scope.read_json(&RECENT_INPUT.of(scope.chat())).await
+}
 
-    pub(super) async fn store_recent_input(&self, input: &RecentInput) {
-        self.write_record(RECENT_INPUT.of(self.scope.chat()), input, INPUT_TTL_MS).await;
-    }
+pub(super) async fn store_recent_input(scope: &Scope, input: &RecentInput) {
+    write_record(scope, RECENT_INPUT.of(scope.chat()), input, INPUT_TTL_MS).await;
+}
 
-    /// Returns the ids and titles of the chat's latest buttons whose id is not their title.
-    pub(super) async fn sent_titles(&self) -> Result<Vec<(String, String)>, RuntimeError> {
-        self.read_record(&BUTTON_TITLES.of(self.scope.chat())).await
-    }
+/// Returns the ids and titles of the chat's latest buttons whose id is not their title.
+pub(super) async fn sent_titles(scope: &Scope) -> Result<Vec<(String, String)>, RuntimeError> {
+    scope.read_json(&BUTTON_TITLES.of(scope.chat())).await
+}
 
-    /// Stores the titles of the buttons that this turn has sent, for taps that arrive without a title.
-    pub(super) async fn store_titles(&self) {
-        let sent = self.scope.take_titles();
-        if !sent.is_empty() {
-            Box::pin(self.add_titles(sent)).await;
+/// Stores the titles of the buttons that this turn has sent, for taps that arrive without a title.
+pub(super) async fn store_titles(scope: &Scope) {
+    let sent = scope.effects.lock().titles.clone();
+    if !sent.is_empty() {
+        Box::pin(add_titles(scope, sent)).await;
+    }
+}
+
+async fn add_titles(scope: &Scope, sent: Vec<(String, String)>) {
+    let stored = match sent_titles(scope).await {
+        Ok(stored) => stored,
+        Err(error) => return scope.report(error),
+    };
+    let mut titles = stored.clone();
+    for (id, title) in sent {
+        if titles.iter().any(|known| known.0 == id && known.1 == title) {
+            continue;
+        }
+        titles.retain(|known| known.0 != id);
+        if id != title {
+            titles.push((id, title));
+        }
+        if titles.len() > TITLES_MAX {
+            titles.remove(0);
         }
     }
-
-    async fn add_titles(&self, sent: Vec<(String, String)>) {
-        let stored = match self.sent_titles().await {
-            Ok(stored) => stored,
-            Err(error) => return self.runtime.events.error(Some(self.chat()), error),
-        };
-        let mut titles = stored.clone();
-        for (id, title) in sent {
-            if titles.iter().any(|known| known.0 == id && known.1 == title) {
-                continue;
-            }
-            titles.retain(|known| known.0 != id);
-            if id != title {
-                titles.push((id, title));
-            }
-            if titles.len() > TITLES_MAX {
-                titles.remove(0);
-            }
-        }
-        if titles != stored {
-            self.write_record(BUTTON_TITLES.of(self.scope.chat()), &titles, TITLES_TTL_MS).await;
-        }
+    if titles != stored {
+        write_record(scope, BUTTON_TITLES.of(scope.chat()), &titles, TITLES_TTL_MS).await;
     }
+}
 
-    async fn read_record<T: DeserializeOwned + Default>(
-        &self,
-        row: &RowKey,
-    ) -> Result<T, RuntimeError> {
-        let how = if self.runtime.fenced_store {
-            Consistency::Under(self.scope.turn())
-        } else {
-            Consistency::Linearizable
-        };
-        let found = self.runtime.store.read(row, how).await;
-        let found = found.map_err(|source| RuntimeError::Store { chat: self.chat(), source })?;
-        Ok(found.and_then(|row| serde_json::from_slice(&row.value).ok()).unwrap_or_default())
-    }
-
-    async fn write_record(&self, row: RowKey, value: &(impl Serialize + Sync), ttl_ms: u64) {
-        // Strings and numbers always serialize.
-        let value = serde_json::to_vec(value).unwrap_or_default();
-        let put = Op::Put { row, value, expect: Expect::Any, ttl_ms: Some(ttl_ms) };
-        if self.runtime.fenced_store {
-            return self.scope.write_at_end(put);
-        }
-        // This store cannot commit several operations at once.
-        if let Err(source) = self.runtime.store.commit(Authority::Nobody, vec![put]).await {
-            let error = RuntimeError::Commit { chat: self.chat(), source };
-            self.runtime.events.error(Some(self.chat()), error);
-        }
+async fn write_record(scope: &Scope, row: RowKey, value: &(impl Serialize + Sync), ttl_ms: u64) {
+    // Strings and numbers always serialize.
+    let value = serde_json::to_vec(value).unwrap_or_default();
+    let put = Op::Put { row, value, expect: Expect::Any, ttl_ms: Some(ttl_ms) };
+    if let Err(source) = scope.write_with_turn(put).await {
+        scope.report(scope.commit_error(source));
     }
 }

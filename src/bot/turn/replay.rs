@@ -1,6 +1,6 @@
 //! Replays a step's log up to its wait (guarantee DA1), and rewinds a step whose replay has diverged (DA2).
 
-use super::state::{End, Fresh, TurnRun};
+use super::state::{End, Fresh, OpenConversation, TurnRun};
 use crate::bot::context::Ctx;
 use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::code::StartPoint;
@@ -38,6 +38,30 @@ impl TurnRun {
         self.restore(live, ctx).await
     }
 
+    /// Repeats the open question. Its earlier buttons stay valid.
+    pub(super) async fn repeat_question(&self, found: OpenConversation, ctx: &mut Ctx) -> End {
+        let found = match found {
+            found if found.is_busy() => return End::Stopped(found.into_live()),
+            OpenConversation::Stored(stored) if stored.is_replayable() => {
+                match Box::pin(self.restore_stored(&stored, ctx)).await {
+                    Restored::AtWait(live) => OpenConversation::Memory(live),
+                    Restored::Moved(end) => return end,
+                }
+            }
+            found => found,
+        };
+        match found {
+            OpenConversation::Memory(live) => {
+                if let Some(question) = live.core.question() {
+                    self.say_for(live.flow.plan.name, live.core.clone(), question).await;
+                }
+                End::Waits(live)
+            }
+            OpenConversation::Stored(checkpoint) => self.ask_again(*checkpoint, ctx).await,
+            OpenConversation::Nothing | OpenConversation::Garbage(_) => End::Over,
+        }
+    }
+
     /// Ends a conversation whose question differs in every replay, because the user could never get past it (DA10).
     pub(super) async fn end_if_unstable(&self, flow: &str, core: &Core) -> Option<End> {
         let Changed { question, times } = core.changed()?;
@@ -55,9 +79,9 @@ impl TurnRun {
         }
         let notice = || self.runtime.handover.notice(self.scope.message().lang.as_deref()).into();
         if let Err(error) =
-            self.say_as("failed", self.runtime.failure_message().unwrap_or_else(notice)).await
+            self.scope.notify("failed", self.runtime.failure_message().unwrap_or_else(notice)).await
         {
-            self.runtime.events.error(Some(self.chat()), error);
+            self.scope.report(error);
         }
         let why = format!(
             "question {number} differed from the one that the user saw {times} times in a row, so \
@@ -114,7 +138,7 @@ impl TurnRun {
                 max: OUTCOMES_MAX,
                 bytes_max: OUTCOME_BYTES_MAX,
             };
-            self.runtime.events.error(Some(self.chat()), error);
+            self.scope.report(error);
         }
     }
 }

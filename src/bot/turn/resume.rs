@@ -1,8 +1,9 @@
 //! A chat comes from another replica, or from an earlier life: its conversation continues from what
 //! is stored (guarantees C1, C8), or the fallback decides (guarantee C7).
 
+use tracing::Span;
+
 use super::replay::Restored;
-use super::run_step::drive;
 use super::scope::Stored;
 use super::state::{End, Fresh, TurnRun};
 use crate::bot::context::Ctx;
@@ -32,11 +33,7 @@ pub(crate) type Lost = (Interruption, String);
 impl TurnRun {
     /// Continues from a checkpoint, or leaves it to the fallback.
     pub(crate) async fn resume(&self, checkpoint: Checkpoint, ctx: &mut Ctx) -> End {
-        if let Some(flow) = self.runtime.flows.get(checkpoint.flow.as_str())
-            && let Some(end) = self
-                .cancelled(&flow.options_for(&checkpoint.state), &checkpoint.conversation, ctx)
-                .await
-        {
+        if let Some(end) = self.cancelled_stored(&checkpoint, ctx).await {
             return end;
         }
         let flow = self.runtime.flows.get(checkpoint.flow.as_str());
@@ -63,6 +60,11 @@ impl TurnRun {
             }
             Restored::Moved(end) => end,
         }
+    }
+
+    pub(super) async fn cancelled_stored(&self, stored: &Checkpoint, ctx: &Ctx) -> Option<End> {
+        let options = self.runtime.flows.get(stored.flow.as_str())?.options_for(&stored.state);
+        self.cancelled(&options, &stored.conversation, ctx).await
     }
 
     /// Returns the conversation of a checkpoint with its input, or the end of the turn if the fallback had to decide.
@@ -288,7 +290,7 @@ impl TurnRun {
         if reason != Interruption::NotForwarded {
             let (chat, flow) = (self.chat(), lost.name.clone());
             let error = RuntimeError::Checkpoint { chat, flow, why };
-            self.runtime.events.error(Some(self.chat()), error);
+            self.scope.report(error);
         }
         match self.runtime.handover.fallback.clone() {
             Fallback::Drop => {}
@@ -312,18 +314,17 @@ impl TurnRun {
             },
         }
         self.handover(&lost.name, HandoverOutcome::Dropped(reason));
-        self.route(ctx).await
+        End::Unanswered
     }
 
     pub(crate) async fn notify(&self, lost: Interrupted, ctx: &Ctx) -> End {
-        let id = format!("{}/{}/interrupted", self.scope.chat(), self.scope.origin());
         let notice = self.runtime.handover.notice(ctx.lang());
-        match self.scope.send(id.clone(), notice.into()).await {
+        match self.scope.notify("interrupted", notice.into()).await {
             Ok(()) => {
                 self.handover(&lost.name, HandoverOutcome::Notified(lost.reason));
                 End::Over
             }
-            Err(source) => End::Failed(RuntimeError::Send { chat: self.chat(), id, source }),
+            Err(error) => End::Failed(error),
         }
     }
 
@@ -343,12 +344,8 @@ impl TurnRun {
         lost: &Interrupted,
         ctx: &mut Ctx,
     ) -> Result<Option<End>, End> {
-        let driven = {
-            let mut running = function.call(lost.clone(), ctx);
-            let early = self.scope.clone();
-            drive(&self.runtime, &self.scope, running.as_mut(), || false, early).await
-        };
-        let consumed = self.handled("fallback", driven)?;
+        let consumed =
+            self.call(&"fallback", Span::none(), function.call(lost.clone(), ctx)).await?;
         Ok(match ctx.take_entering() {
             Some(entering) => Some(self.enter(entering, ctx).await),
             None => consumed.then_some(End::Over),

@@ -10,40 +10,42 @@
 mod buttons;
 mod handoff;
 mod notes;
+mod parts;
 mod pause;
 mod reply;
 mod run_state;
 mod sent;
+mod store;
 mod streams;
 mod typing;
 mod waits;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::effects::{Effects, sends};
+use super::kind::Kind;
+use super::stop::{StopSignal, Stops};
 use crate::bot::calendar::Calendar;
 use crate::bot::calls::ledger::Ledger;
-use crate::bot::calls::record::Owner;
 use crate::bot::conversation::lent_turn::LentTurn;
 use crate::bot::delivery::failures::notify_conversation;
 use crate::bot::delivery::record::OWN_KINDS;
 use crate::bot::error::{BoxError, ReplyError, RuntimeError, SignalError};
 use crate::bot::events::Event;
 use crate::bot::handle::BotHandle;
-use crate::bot::people::history::Note;
 use crate::bot::services::{Phase, Services};
 use crate::bot::user_state::Rows;
 use crate::clock::BootInstant;
 use crate::content::{Content, File, Platform};
 use crate::coordinator::Turn;
 use crate::coordinator::error::LostReason;
-use crate::provider::{FileError, Gesture, Provider, SendError, room};
+use crate::provider::{FileError, Gesture, Provider, SendError};
 use crate::store::{
     Authority, CommitError, Consistency, Expect, Op, Outgoing, Row, RowKey, StoreError,
 };
@@ -51,17 +53,6 @@ use crate::types::{ChatKey, Fence, Message, Revision, TicketId, hidden};
 
 /// Steps one turn goes through; more are a circle that never waits.
 pub(crate) const STEPS_MAX: u32 = 10_000;
-
-/// Why there is a turn.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
-    /// A message in the journal.
-    Journaled,
-    /// A message of a bot without durability.
-    Message,
-    /// The wait of that number is due for something.
-    Timer(u64),
-}
 
 /// The chat's stored conversation, as far as this turn knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,43 +70,27 @@ pub(crate) struct Scope {
     /// Stable name of the message: its id and its ticket, which a replay keeps.
     origin: String,
     services: Arc<Services>,
-    cause: Cause,
+    pub(super) kind: Kind,
+    journaled: Option<TicketId>,
     stored: Mutex<Stored>,
     // Whether the turn's loss was told.
     told: AtomicBool,
     // Whether what is said waits for a write, though there is no outbox.
     holding: AtomicBool,
-    // Whether this turn leaves the conversation paused for a human handoff.
-    pauses: AtomicBool,
-    // What was said and not committed; the step appends, the driver takes. One lock because both
-    // sides are tasks' short critical sections.
-    said: Mutex<Said>,
-    typing: typing::Typing,
+    pauses: handoff::Pauses,
+    pub(super) effects: Mutex<Effects>,
+    /// The number of replies under this fencing token.
+    reply_count: AtomicU64,
+    step_clock: Mutex<parts::StepClock>,
+    typing: parts::Typing,
     sent: Mutex<sent::Sent>,
-    waits: Mutex<waits::FoundWaits>,
+    waits: Mutex<parts::FoundWaits>,
     pub(super) calls: Ledger,
-    pub(super) stops: super::stop::Stops,
+    stops: Stops,
     /// The message's first ticket, if it is a retried dead letter.
     pub(super) retried: Option<TicketId>,
-    run: run_state::RunState,
-    streams: streams::Streams,
-}
-
-struct Said {
-    pending: VecDeque<Outgoing>,
-    count: u64,
-    steps: u32,
-    step_started: BootInstant,
-    /// Since when the step has been waiting for a permit.
-    paused_at: Option<BootInstant>,
-    /// For the chat's history.
-    remembered: Vec<Note>,
-    /// The number of history entries that each handler or step has added in this attempt.
-    entries: Vec<(Owner, u32)>,
-    /// The id and title of each button that was sent.
-    titles: Vec<(String, String)>,
-    /// What is written with the turn's end.
-    writes: Vec<Op>,
+    run: parts::RunState,
+    streams: parts::Streams,
 }
 
 impl Scope {
@@ -123,7 +98,8 @@ impl Scope {
         services: Arc<Services>,
         turn: Turn,
         message: Message,
-        cause: Cause,
+        kind: Kind,
+        journaled: Option<TicketId>,
         attempt: u32,
         retried: Option<TicketId>,
     ) -> Arc<Self> {
@@ -136,54 +112,34 @@ impl Scope {
             (None, 0) => format!("{escaped}.{}", turn.ticket()),
             (None, nth) => format!("{escaped}.{}+{nth}", turn.ticket()),
         };
-        let step_started = services.clock.now();
-        let count = turn.said_before();
-        let (pending, remembered, writes) = (VecDeque::new(), Vec::new(), Vec::new());
-        let said = Said {
-            pending,
-            count,
-            steps: 0,
-            step_started,
-            paused_at: None,
-            remembered,
-            entries: Vec::new(),
-            titles: Vec::new(),
-            writes,
-        };
-        let said = Mutex::new(said);
-        let (stored, told) = (Mutex::new(Stored::Known(None)), AtomicBool::new(false));
-        let holding = AtomicBool::new(services.durable);
-        let typing = typing::Typing::default();
-        let pauses = AtomicBool::new(false);
         Arc::new(Self {
+            reply_count: turn.said_before().into(),
+            step_clock: parts::StepClock::new(services.clock.now()).into(),
             turn,
             message,
             origin,
             services,
-            cause,
-            stored,
-            told,
-            holding,
-            said,
-            typing,
+            kind,
+            journaled,
+            stored: Mutex::new(Stored::Known(None)),
+            told: AtomicBool::new(false),
+            holding: AtomicBool::new(false),
+            effects: Mutex::default(),
+            typing: parts::Typing::default(),
             sent: Mutex::default(),
             waits: Mutex::default(),
-            run: run_state::RunState::new(attempt),
-            streams: streams::Streams::default(),
-            pauses,
+            run: parts::RunState::new(attempt),
+            streams: parts::Streams::default(),
+            pauses: handoff::Pauses::default(),
             calls: Ledger::default(),
-            stops: Default::default(),
+            stops: Stops::default(),
             retried,
         })
     }
 
-    pub(crate) fn cause(&self) -> Cause {
-        self.cause
-    }
-
     /// The ticket of the journaled message, which the turn's last commit acknowledges.
     pub(crate) fn journaled(&self) -> Option<TicketId> {
-        (self.cause == Cause::Journaled).then(|| self.turn.ticket())
+        self.journaled
     }
 
     pub(crate) fn set_stored(&self, stored: Stored) {
@@ -229,6 +185,12 @@ impl Scope {
         self.report_failure(RuntimeError::Blocked { chat, settle: self.step_timeout() });
     }
 
+    /// Ends the turn without a commit, and reports its loss.
+    pub(super) fn revoke(&self, reason: LostReason) {
+        self.turn.revoke(reason);
+        self.tell_lost(reason);
+    }
+
     /// Tells once that the turn is lost.
     pub(crate) fn tell_lost(&self, reason: LostReason) {
         if !self.told.swap(true, Ordering::AcqRel) {
@@ -272,40 +234,17 @@ impl Scope {
 
     /// In whose name writes of this turn are made.
     pub(crate) fn authority(&self) -> Authority<'_> {
-        if self.services.fenced_store { Authority::Turn(&self.turn) } else { Authority::Nobody }
-    }
-
-    /// A step begins: `settle` counts from here. `false` where this turn has begun too many.
-    pub(crate) fn step_started(&self) -> bool {
-        let now = self.now();
-        let mut said = self.said.lock();
-        (said.step_started, said.paused_at) = (now, None);
-        said.steps += 1;
-        said.steps <= STEPS_MAX
-    }
-
-    /// Gives the running step its full time again.
-    pub(crate) fn restart_step_timeout(&self) {
-        self.said.lock().step_started = self.now();
-    }
-
-    /// Returns the instant from which the step's timeout counts. Pauses move it.
-    pub(crate) fn step_started_at(&self) -> BootInstant {
-        let said = self.said.lock();
-        said.paused_at.map_or(said.step_started, |at| said.step_started + (self.now() - at))
+        self.services.mode.authority(&self.turn)
     }
 
     /// What was said and not committed, taken out in order.
     pub(crate) fn take_said(&self) -> Vec<Outgoing> {
-        std::mem::take(&mut self.said.lock().pending).into()
+        std::mem::take(&mut self.effects.lock().replies)
     }
 
     /// Puts back what a failed early commit had taken.
     pub(crate) fn put_back(&self, sends: Vec<Outgoing>) {
-        let mut said = self.said.lock();
-        for send in sends.into_iter().rev() {
-            said.pending.push_front(send);
-        }
+        self.effects.lock().replies.splice(..0, sends);
     }
 
     /// From here on what is said waits for the write that holds how far the conversation is, and
@@ -314,20 +253,14 @@ impl Scope {
         self.holding.store(true, Ordering::Release);
     }
 
-    /// Whether what is said goes out only with the turn's last commit, or one the step asks for.
-    pub(crate) fn is_holding(&self) -> bool {
-        !self.services.durable && self.holding.load(Ordering::Acquire)
+    /// Returns `true` if replies wait for a commit, as they do in any code that a failover runs again.
+    pub(crate) fn queues_replies(&self) -> bool {
+        self.services.mode.is_journaled() || self.holding.load(Ordering::Acquire)
     }
 
-    /// What this adds to the chat's outbox; without durability only where being listed is being
-    /// delivered, and where a commit may hold several operations.
-    pub(crate) fn sends(&self, said: Vec<Outgoing>) -> impl Iterator<Item = Op> + use<'_> {
-        let (durable, several) = (self.services.durable, self.services.fenced_store);
-        let said = said.into_iter().filter(move |send| durable || several && send.keep > 0);
-        said.map(move |send| {
-            let send = Outgoing { deliver: durable && send.deliver, ..send };
-            Op::Send { chat: room(self.chat()), send }
-        })
+    /// Whether what is said goes out only with the turn's last commit, or one the step asks for.
+    pub(crate) fn is_holding(&self) -> bool {
+        !self.services.mode.is_journaled() && self.holding.load(Ordering::Acquire)
     }
 
     /// Commits this much of what was said, ahead of the turn's end, after these writes.
@@ -336,9 +269,11 @@ impl Scope {
         writes: Vec<Op>,
         said: &[Outgoing],
     ) -> Result<Vec<Revision>, CommitError> {
+        let (outbox, direct) = self.services.mode.split(said.to_vec());
+        let listed = outbox.len();
         let ops: Vec<Op> = writes
             .into_iter()
-            .chain(self.sends(said.to_vec()))
+            .chain(sends(self.chat(), outbox))
             .chain(self.sent_write(said))
             .collect();
         let written = match ops.is_empty() {
@@ -347,8 +282,8 @@ impl Scope {
         };
         match &written {
             Ok(_) => {
-                self.deliver(said).await;
-                self.count_listed(if self.services.fenced_store { said.len() } else { 0 });
+                self.deliver(&direct).await;
+                self.count_listed(listed);
                 self.streams.committed(said.len());
             }
             Err(CommitError::OutcomeUnknown { .. }) => self.turn.mark_uncertain(),
@@ -360,7 +295,7 @@ impl Scope {
     /// Sends what waited for a write that is made; with durability the outbox does. It takes no longer
     /// than a step may. What is not sent is reported.
     pub(crate) async fn deliver(&self, said: &[Outgoing]) {
-        if self.services.durable {
+        if said.is_empty() {
             return;
         }
         let Some(provider) = self.services.providers.get(&self.chat().channel) else { return };
@@ -390,8 +325,7 @@ impl Scope {
                         .await;
                 }
                 let (chat, id) = (self.chat().to_string(), send.id.clone());
-                let error = RuntimeError::Send { chat: chat.clone(), id, source };
-                self.services.events.error(Some(chat), error);
+                self.report(RuntimeError::Send { chat, id, source });
             }
         }
     }
@@ -401,7 +335,7 @@ impl Scope {
         provider: &dyn Provider,
         send: &Outgoing,
     ) -> Result<(), ReplyError> {
-        if send.keep > 0 && !self.services.fenced_store {
+        if send.keep > 0 {
             self.list(send.clone()).await?;
         }
         match send.deliver {
@@ -431,25 +365,20 @@ impl Scope {
 
     /// How much was said under this turn's fence so far.
     pub(crate) fn said_so_far(&self) -> u64 {
-        self.said.lock().count
+        self.reply_count.load(Ordering::Acquire)
     }
 
     pub(crate) fn has_said(&self) -> bool {
-        !self.said.lock().pending.is_empty()
-    }
-
-    /// Writes this with the commit that ends the turn.
-    pub(crate) fn write_at_end(&self, write: Op) {
-        self.said.lock().writes.push(write);
-    }
-
-    /// What is to be written then, taken out.
-    pub(crate) fn take_writes(&self) -> Vec<Op> {
-        std::mem::take(&mut self.said.lock().writes)
+        !self.effects.lock().replies.is_empty()
     }
 
     pub(crate) fn services(&self) -> &Arc<Services> {
         &self.services
+    }
+
+    /// Returns the stop signal of this turn.
+    pub(crate) fn stops(&self) -> StopSignal<'_> {
+        self.stops.of(&self.services, &self.turn)
     }
 
     /// Does something about the message without saying anything.

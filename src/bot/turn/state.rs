@@ -1,18 +1,22 @@
 //! What a turn works with: the message it meets, and the ways it can end.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
-use super::postpone::Rerun;
+use futures_util::future::BoxFuture;
+use tracing::{Instrument, Span};
+
+use super::run_step::{Driven, drive};
 use super::runtime::Runtime;
 use super::scope::Scope;
+use crate::bot::context::Ctx;
 use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::log::Log;
 use crate::bot::conversation::recorder::Goal;
 use crate::bot::conversation::trail::Trail;
-use crate::bot::delivery::gathered::Gathered;
 use crate::bot::error::RuntimeError;
+use crate::bot::events::Event;
 use crate::bot::services::live_chats::Live;
-use crate::clock::BootInstant;
 use crate::coordinator::error::LostReason;
 
 /// How a turn's work ended.
@@ -31,6 +35,21 @@ pub(crate) enum End {
     Failed(RuntimeError),
     /// It failed, and trying again would not find the conversation that failed.
     FailedForGood(RuntimeError),
+    /// The store failed before any of the author's code ran, so `retry_if` has no say.
+    NotRun(RuntimeError),
+    /// A turn that runs none of the author's code has done its work.
+    Done,
+    /// There is nothing to commit: another replica has the message, or a timer was not due.
+    Skipped,
+}
+
+/// The result of a part of a turn. An error ends the turn early.
+pub(super) type Exit<T = End> = Result<T, End>;
+
+impl From<RuntimeError> for End {
+    fn from(error: RuntimeError) -> Self {
+        Self::Failed(error)
+    }
 }
 
 /// What the message meets.
@@ -45,23 +64,75 @@ pub(crate) enum OpenConversation {
     Garbage(String),
 }
 
-/// See the module.
+/// Runs the author's code under a turn.
 pub(crate) struct TurnRun {
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) scope: Arc<Scope>,
     /// Which attempt at this message, from 1.
     pub(crate) attempt: u32,
-    pub(crate) began: BootInstant,
-    /// Present if the message is being retried.
-    pub(crate) rerun: Option<Box<Rerun>>,
-    /// Its places among the turns that run; given back where it only waits.
-    pub(crate) places: Places,
-    /// The messages that this turn's message carries, until a handler or the next message takes them.
-    pub(crate) gathered: parking_lot::Mutex<Option<Box<Gathered>>>,
+    /// Whether no earlier turn on this replica can have handled the message.
+    pub(super) is_first_run: bool,
 }
 
-/// Permits of one turn.
-pub(crate) type Places = parking_lot::Mutex<Vec<tokio::sync::OwnedSemaphorePermit>>;
+impl TurnRun {
+    pub(crate) fn chat(&self) -> String {
+        self.scope.chat().to_string()
+    }
+
+    pub(super) fn ctx(&self) -> Ctx {
+        Ctx::new(self.scope.clone(), self.runtime.services.clone())
+    }
+
+    pub(super) fn requires_mention(&self) -> bool {
+        let current = self.scope.overrides().and_then(|current| current.require_mention);
+        current.unwrap_or(self.runtime.answers.requires_mention)
+    }
+
+    /// Runs a handler, hook or fallback.
+    pub(crate) async fn call<T>(
+        &self,
+        what: &(dyn Display + Sync),
+        span: Span,
+        mut code: BoxFuture<'_, crate::bot::error::Result<T>>,
+    ) -> Exit<T> {
+        let driven = drive(&self.runtime, &self.scope, code.as_mut(), || false, self.scope.clone());
+        let driven = driven.instrument(span.clone()).await;
+        driven.mark(&span, Result::is_err);
+        drop((span, code));
+        match driven {
+            Driven::Done(Ok(value)) => Ok(value),
+            Driven::Done(Err(source)) => Err(End::Failed(RuntimeError::Handler {
+                chat: self.chat(),
+                route: what.to_string(),
+                attempt: self.scope.attempt(),
+                source: source.into(),
+            })),
+            Driven::Panicked(panic) => Err(self.panicked(format!("handler {what}"), panic)),
+            Driven::Aborted(reason) => {
+                self.scope.report_timeout(reason, format!("handler {what}"));
+                Err(End::Lost(reason))
+            }
+            // It has nothing to wait at.
+            Driven::Waits => Err(End::Over),
+        }
+    }
+
+    pub(crate) fn panicked(&self, place: String, what: String) -> End {
+        let (chat, attempt) = (self.chat(), self.attempt);
+        End::Failed(RuntimeError::Panicked { chat, place, attempt, what })
+    }
+
+    /// Reports that neither the conversation nor a route has received this turn's message.
+    pub(super) fn report_unhandled(&self, flow: &str) {
+        let (key, id) = (self.chat(), self.scope.message().id.clone());
+        self.runtime.events.emit(Event::MessageUnhandled { key, flow: flow.to_owned(), id });
+    }
+
+    /// Returns `true` if an earlier attempt already gave this message to the conversation.
+    pub(super) fn is_retried(&self, found: &OpenConversation) -> bool {
+        matches!(found, OpenConversation::Stored(checkpoint) if self.is_its(checkpoint))
+    }
+}
 
 impl OpenConversation {
     /// Returns `true` if the conversation sleeps or waits for a signal.
@@ -81,6 +152,15 @@ impl OpenConversation {
             Self::Stored(stored) => stored.log.as_ref().is_some_and(|log| is_among(&log.received)),
             Self::Nothing | Self::Garbage(_) => false,
         }
+    }
+
+    pub(super) fn take(&mut self) -> Self {
+        std::mem::replace(self, Self::Nothing)
+    }
+
+    /// Ends the turn without a change to the conversation.
+    pub(super) fn unchanged(&mut self) -> End {
+        End::Stopped(self.take().into_live())
     }
 
     pub(crate) fn into_live(self) -> Option<Box<Live>> {

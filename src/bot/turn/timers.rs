@@ -11,14 +11,15 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use super::kind::Kind;
 use super::runtime::Runtime;
-use super::scope::Cause;
+use super::state::TurnRun;
 use super::turn_loop;
 use crate::bot::conversation::checkpoint;
 use crate::bot::conversation::core::Core;
 use crate::bot::delivery::send::back_off;
 use crate::bot::services::Phase;
-use crate::bot::services::live_chats::{Live, Matching, Sleeper};
+use crate::bot::services::live_chats::{Held, Live, Matching, Sleeper};
 use crate::clock::BootInstant;
 use crate::store::Consistency;
 use crate::store::row_kinds::{HANDOFFS, PAUSES};
@@ -26,10 +27,12 @@ use crate::types::{ChatKey, Message};
 
 /// How often a timer that is due checks whether its chat is still handed off.
 const HANDOFF_CHECK: Duration = Duration::from_secs(2);
+/// The wait before a timer that could not act is retried.
+const RETRY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Arms the timer of a conversation that waits, to fire at this instant or later; `None` where
 /// nothing will be due.
-pub(crate) fn arm(
+fn arm(
     runtime: &Arc<Runtime>,
     chat: &ChatKey,
     live: &Live,
@@ -141,14 +144,8 @@ async fn fire(runtime: Arc<Runtime>, timer: Timer) {
         match turn {
             Ok(turn) => {
                 let message = Message { text: String::new(), ..Message::clone(&heard) };
-                return turn_loop::work(
-                    runtime,
-                    turn,
-                    message.into(),
-                    turn_loop::Attempt::first(),
-                    Cause::Timer(timer.number),
-                )
-                .await;
+                let (attempt, kind) = (turn_loop::Attempt::first(), Kind::Timer(timer.number));
+                return turn_loop::work(runtime, turn, message.into(), attempt, kind).await;
             }
             // Without a session nothing acts; where it is lost, so is this memory.
             Err(error) => {
@@ -164,5 +161,22 @@ async fn fire(runtime: Arc<Runtime>, timer: Timer) {
             () = &mut closing => return,
             () = runtime.clock.sleep_until(again) => {}
         }
+    }
+}
+
+impl TurnRun {
+    /// Keeps a conversation that waits, its timer armed.
+    pub(crate) fn put(&self, held: &mut Held, mut live: Box<Live>) {
+        let now = self.runtime.clock.now();
+        live.sleeper = arm(&self.runtime, self.scope.chat(), &live, now);
+        held.put(live);
+    }
+
+    /// Arms its timer anew where what was due could not be done; a little later than now.
+    pub(crate) fn put_later(&self, held: &mut Held) {
+        let Some(mut live) = held.take() else { return };
+        let later = self.runtime.clock.now() + RETRY_WAIT_MAX;
+        live.sleeper = arm(&self.runtime, self.scope.chat(), &live, later);
+        held.put(live);
     }
 }

@@ -8,33 +8,38 @@ use futures_util::future::join;
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 
+use super::dispatch::dispatch;
+use super::finish::Finisher;
 use super::forward::forward;
+use super::gather::Batch;
 use super::interrupted::{pause, share};
+use super::kind::Kind;
 use super::postpone::Rerun;
 use super::runtime::Runtime;
-use super::scope::{Cause, Scope};
+use super::scope::Scope;
 use super::state::TurnRun;
 use crate::bot::delivery::gathered::Journaled;
-use crate::bot::delivery::record::KIND_POST;
 use crate::bot::delivery::spans;
 use crate::bot::error::RuntimeError;
 use crate::bot::recent_failures::FailedAttempt;
 use crate::bot::services::{Phase, retry_delay};
 use crate::coordinator::{Interruptions, JournaledTurn, Ticket, Turn};
-use crate::store::{Consistency, JournalRecord};
+use crate::store::JournalRecord;
 use crate::task;
-use crate::types::{Message, hidden};
+use crate::types::{Message, TicketId, hidden};
 
 /// An attempt at a message, and the permits that it holds.
 pub(crate) struct Attempt {
     number: u32,
+    /// The ticket, if the message is in the journal.
+    journaled: Option<TicketId>,
     permits: Vec<OwnedSemaphorePermit>,
     rerun: Option<Box<Rerun>>,
 }
 
 impl Attempt {
     pub(crate) fn first() -> Self {
-        Self { number: 1, permits: Vec::new(), rerun: None }
+        Self { number: 1, journaled: None, permits: Vec::new(), rerun: None }
     }
 }
 
@@ -79,7 +84,8 @@ async fn journaled_turn(
         Ok(Journaled { mut message, gathered, retried }) => {
             // It may have come under a key that the chat has no more (guarantee B2).
             message.chat.clone_from(turn.key());
-            if message.kind == KIND_POST && attempt == 1 {
+            let kind = Kind::of(&message);
+            if kind == Kind::Post && attempt == 1 {
                 // Thousands of posts can be granted at once. They wait in a separate queue, so users do not.
                 permits.clear();
                 permits.extend(tokio::select! {
@@ -90,8 +96,9 @@ async fn journaled_turn(
                 });
             }
             let message = Journaled { message, gathered, retried };
-            let attempt = Attempt { number: attempt, permits, rerun };
-            work(runtime, turn, message, attempt, Cause::Journaled).await;
+            let attempt =
+                Attempt { number: attempt, journaled: Some(turn.ticket()), permits, rerun };
+            work(runtime, turn, message, attempt, kind).await;
         }
         Err(error) => {
             let why = error.to_string();
@@ -112,8 +119,9 @@ pub(crate) async fn ticketed(runtime: Arc<Runtime>, mut ticket: Ticket, message:
         () = runtime.reached(Phase::Cutting) => return,
         turn = runtime.coordinator.wait_turn(&mut ticket, until) => turn,
     };
+    let kind = Kind::of(&message);
     match turn {
-        Ok(turn) => work(runtime, turn, message.into(), Attempt::first(), Cause::Message).await,
+        Ok(turn) => work(runtime, turn, message.into(), Attempt::first(), kind).await,
         // The dropped ticket is withdrawn (guarantee B4).
         Err(error) => {
             runtime.intake.forget(&message);
@@ -127,35 +135,46 @@ pub(crate) async fn work(
     runtime: Arc<Runtime>,
     turn: Turn,
     Journaled { message, gathered, retried }: Journaled,
-    Attempt { number: attempt, permits, rerun }: Attempt,
-    cause: Cause,
+    Attempt { number: attempt, journaled, permits, rerun }: Attempt,
+    kind: Kind,
 ) {
     let (services, began) = (runtime.services.clone(), runtime.clock.now());
     let _at_work = services.drain.handles(&message.chat.channel);
     let mut held = runtime.chats.hold(&message.chat, began).await;
     // The author's code sees a crash of its service as an attempt.
     let shown = attempt.saturating_add(rerun.as_ref().map_or(0, |rerun| rerun.crashes));
-    let span = spans::turn(&services, &message, shown, matches!(cause, Cause::Timer(_))).await;
-    let scope = Scope::new(services.clone(), turn, message, cause, shown, retried);
-    let (places, gathered) = (permits.into(), gathered.into());
-    let run = TurnRun { runtime, scope, attempt, began, rerun, places, gathered };
+    let span = spans::turn(&services, &message, shown, matches!(kind, Kind::Timer(_))).await;
+    let scope = Scope::new(services.clone(), turn, message, kind, journaled, shown, retried);
+    let run = TurnRun { runtime, scope, attempt, is_first_run: attempt == 1 && rerun.is_none() };
+    let retries = journaled.map(|_| rerun.map(|rerun| *rerun).unwrap_or_default());
+    let finisher = Finisher { run: &run, began, retries, places: permits.into() };
+    let turn = async {
+        let mut batch = Batch::new(gathered);
+        let end = dispatch(&run, &mut batch, &mut held).await;
+        finisher.finish(end, batch, &mut held).await;
+    };
     tokio::select! {
         biased;
-        () = run.run(&mut held).instrument(span) => {}
+        () = turn.instrument(span) => {}
         never = run.scope.repeat_typing() => match never {},
-        never = make_room_once_streaming(&run), if shown > 1 => match never {},
+        never = make_room_once_streaming(&run, &finisher), if shown > 1 => match never {},
     }
-    drop(run);
+    // The turn ends before its permits and its isolation do.
+    let Finisher { retries, places, .. } = finisher;
+    drop((run, retries, places));
     let now = services.clock.now();
     services.activity.handled(now, now - began);
 }
 
 /// Lets the next interrupted message start when this one begins to stream. A stream takes seconds, so most answers
 /// would otherwise stand still after a failover. A message that was interrupted repeatedly stays isolated.
-async fn make_room_once_streaming(run: &TurnRun) -> Infallible {
+async fn make_room_once_streaming(run: &TurnRun, finisher: &Finisher<'_>) -> Infallible {
     run.scope.stream_started().await;
     let room = &run.runtime.apart.room;
-    run.places.lock().retain(|one| one.num_permits() > 1 || !Arc::ptr_eq(one.semaphore(), room));
+    finisher
+        .places
+        .lock()
+        .retain(|one| one.num_permits() > 1 || !Arc::ptr_eq(one.semaphore(), room));
     std::future::pending().await
 }
 
@@ -205,8 +224,7 @@ async fn begin(
     known: Option<Interruptions>,
     rerun: &mut Rerun,
 ) -> Option<Vec<OwnedSemaphorePermit>> {
-    let how =
-        if runtime.fenced_store { Consistency::Under(turn) } else { Consistency::Linearizable };
+    let how = runtime.mode.consistency(turn);
     let delay = retry_delay::of_message(turn.ticket());
     join(retry_delay::wait(runtime, &delay, how), rerun.load(runtime, turn)).await;
     let crashed =

@@ -25,16 +25,11 @@ impl Scope {
             if !to.program {
                 let titles =
                     part.choices().into_iter().map(|(id, title)| (id.into(), title.into()));
-                self.said.lock().titles.extend(titles);
+                self.effects.lock().titles.extend(titles);
             }
             if let Some(token) = &content.question {
                 part.bind_choices(token, to);
             }
         }
-    }
-
-    /// Takes the id and title of each button that this turn has sent.
-    pub(crate) fn take_titles(&self) -> Vec<(String, String)> {
-        std::mem::take(&mut self.said.lock().titles)
     }
 }

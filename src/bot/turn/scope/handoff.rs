@@ -3,112 +3,129 @@
 //! A chat is *paused* from the start of a handoff until the user has seen the open question again. The pause has its
 //! own row, so it outlasts the handoff, however that ends. A paused conversation takes no message as an answer.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Scope;
 use crate::bot::delivery::record;
+use crate::bot::error::RuntimeError;
 use crate::bot::people::batch::unread;
 use crate::store::row_kinds::{HANDOFFS, PAUSES, RowKind, WAITING_FLOWS};
 use crate::store::{CommitError, Consistency, Expect, Op, Row};
 
+/// Whether this turn leaves the conversation paused.
+#[derive(Default)]
+pub(super) struct Pauses(AtomicBool);
+
+/// See the module.
+#[derive(Clone, Copy)]
+pub(crate) struct Handoff<'a>(&'a Scope);
+
 impl Scope {
-    async fn handoff_row(&self, kind: RowKind) -> Result<Option<Row>, CommitError> {
-        if !self.services.people.person {
+    pub(crate) fn handoff(&self) -> Handoff<'_> {
+        Handoff(self)
+    }
+}
+
+impl Handoff<'_> {
+    async fn read(self, kind: RowKind) -> Result<Option<Row>, CommitError> {
+        if !self.0.services.people.person {
             return Ok(None);
         }
-        self.services.store.read(&kind.of(self.chat()), Consistency::Local).await.map_err(unread)
+        self.0
+            .services
+            .store
+            .read(&kind.of(self.0.chat()), Consistency::Local)
+            .await
+            .map_err(unread)
     }
 
-    /// Writes with the turn's last commit, or at once if the store has no atomic commits.
-    pub(crate) async fn write_with_turn(&self, write: Op) -> Result<(), CommitError> {
-        if self.services.fenced_store {
-            self.write_at_end(write);
-            return Ok(());
-        }
-        self.services.store.commit(self.authority(), vec![write]).await.map(drop)
-    }
-
-    async fn put_handoff_row(&self, kind: RowKind, value: Vec<u8>) -> Result<(), CommitError> {
-        let row = kind.of(self.chat());
-        self.write_with_turn(Op::Put { row, value, expect: Expect::Any, ttl_ms: None }).await
+    async fn put(self, kind: RowKind, value: Vec<u8>) -> Result<(), CommitError> {
+        let row = kind.of(self.0.chat());
+        self.0.write_with_turn(Op::Put { row, value, expect: Expect::Any, ttl_ms: None }).await
     }
 
     /// Returns whether a human has the chat, or gets it when this turn ends.
-    pub(crate) async fn is_handed_off(&self) -> Result<bool, CommitError> {
-        Ok(self.pauses() || self.handoff_row(HANDOFFS).await?.is_some())
+    pub(crate) async fn is_handed_off(self) -> Result<bool, CommitError> {
+        Ok(self.pauses() || self.read(HANDOFFS).await?.is_some())
     }
 
-    pub(crate) async fn is_paused(&self) -> Result<bool, CommitError> {
-        Ok(self.handoff_row(PAUSES).await?.is_some())
+    pub(crate) async fn is_paused(self) -> Result<bool, CommitError> {
+        Ok(self.read(PAUSES).await?.is_some())
+    }
+
+    /// Returns whether a human has the chat, and whether the chat is paused.
+    pub(crate) async fn state(self) -> Result<(bool, bool), RuntimeError> {
+        let both = async { Ok((self.is_handed_off().await?, self.is_paused().await?)) };
+        both.await.map_err(|source| self.0.commit_error(source))
     }
 
     /// Returns whether this turn leaves the conversation paused.
-    pub(crate) fn pauses(&self) -> bool {
-        self.pauses.load(Ordering::Acquire)
+    pub(crate) fn pauses(self) -> bool {
+        self.0.pauses.0.load(Ordering::Acquire)
     }
 
     /// Hands the chat off when this turn ends. An attempt that fails has not done so.
-    pub(crate) async fn hand_off(&self) -> Result<(), CommitError> {
+    pub(crate) async fn hand_off(self) -> Result<(), CommitError> {
         self.pause().await?;
-        self.put_handoff_row(HANDOFFS, b"1".to_vec()).await
+        self.put(HANDOFFS, b"1".to_vec()).await
     }
 
     /// Withholds this turn's further questions, and records the pause.
-    pub(crate) async fn pause(&self) -> Result<(), CommitError> {
+    pub(crate) async fn pause(self) -> Result<(), CommitError> {
         if !self.pauses() {
-            self.record_pause(self.message.lang.as_deref()).await?;
-            self.pauses.store(true, Ordering::Release);
+            self.record_pause(self.0.message.lang.as_deref()).await?;
+            self.0.pauses.0.store(true, Ordering::Release);
         }
         Ok(())
     }
 
     /// Records the pause with the user's language, which a step needs to repeat its question on another replica.
-    pub(crate) async fn record_pause(&self, lang: Option<&str>) -> Result<(), CommitError> {
+    pub(crate) async fn record_pause(self, lang: Option<&str>) -> Result<(), CommitError> {
         let value = match lang {
             Some(lang) => lang.as_bytes().to_vec(),
-            None => self.handoff_row(PAUSES).await?.map(|row| row.value).unwrap_or_default(),
+            None => self.read(PAUSES).await?.map(|row| row.value).unwrap_or_default(),
         };
-        self.put_handoff_row(PAUSES, value).await
+        self.put(PAUSES, value).await
     }
 
     /// Ends the pause when this turn ends, and queues a flow that waited for it. Returns whether there was a pause.
-    pub(crate) async fn end_pause(&self) -> Result<bool, CommitError> {
+    pub(crate) async fn end_pause(self) -> Result<bool, CommitError> {
         if !self.is_paused().await? {
             return Ok(false);
         }
-        let row = PAUSES.of(self.chat());
-        self.write_with_turn(Op::Delete { row, expect: Expect::Any }).await?;
+        let row = PAUSES.of(self.0.chat());
+        self.0.write_with_turn(Op::Delete { row, expect: Expect::Any }).await?;
         self.start_waiting_flow().await?;
         Ok(true)
     }
 
     /// Queues the flow that was entered during the handoff. Its id makes a second call harmless.
-    pub(crate) async fn start_waiting_flow(&self) -> Result<(), CommitError> {
-        let Some(waiting) = self.handoff_row(WAITING_FLOWS).await? else { return Ok(()) };
-        let row = WAITING_FLOWS.of(self.chat());
-        self.write_at_end(Op::Delete { row, expect: Expect::Any });
+    pub(crate) async fn start_waiting_flow(self) -> Result<(), CommitError> {
+        let Some(waiting) = self.read(WAITING_FLOWS).await? else { return Ok(()) };
+        let row = WAITING_FLOWS.of(self.0.chat());
+        self.0.write_at_end(Op::Delete { row, expect: Expect::Any });
         let id = format!("enter-after-handoff-{}", waiting.revision.0);
         // The message was admitted once before, so it is valid.
         if let Ok(enter) = serde_json::from_slice(&waiting.value)
-            && let Ok(admit) = record::admit(&record::enter(id, self.chat().clone(), &enter))
+            && let Ok(admit) = record::admit(&record::enter(id, self.0.chat().clone(), &enter))
         {
-            self.write_at_end(Op::Post(admit));
+            self.0.write_at_end(Op::Post(admit));
         }
         Ok(())
     }
 
     /// Stores this turn's request to enter a flow until the handoff ends. Returns `false` if another flow is waiting.
-    pub(crate) async fn defer_flow(&self) -> Result<bool, CommitError> {
-        if self.handoff_row(WAITING_FLOWS).await?.is_some() {
+    pub(crate) async fn defer_flow(self) -> Result<bool, CommitError> {
+        if self.read(WAITING_FLOWS).await?.is_some() {
             return Ok(false);
         }
         self.pause().await?;
-        self.put_handoff_row(WAITING_FLOWS, self.message.extra.to_string().into_bytes()).await?;
+        self.put(WAITING_FLOWS, self.0.message.extra.to_string().into_bytes()).await?;
         Ok(true)
     }
 
     /// Returns whether a question may be sent now, and records the consequence.
-    pub(super) async fn may_ask(&self) -> Result<bool, CommitError> {
+    pub(super) async fn may_ask(self) -> Result<bool, CommitError> {
         if self.is_handed_off().await? {
             self.pause().await?;
             return Ok(false);

@@ -33,7 +33,7 @@ impl Scope {
             }
             text => Note::new(Speaker::User, text, now_ms),
         };
-        let notes = &mut self.said.lock().remembered;
+        let notes = &mut self.effects.lock().notes;
         notes.retain(|note| !note.is_from_user());
         notes.splice(..0, messages.iter().map(note));
     }
@@ -42,21 +42,21 @@ impl Scope {
         // The history already has the whole reply of a part that is redelivered.
         if self.history_max() > 0 && content.part.is_none() {
             let note = Note::of_reply(content, self.services.store.now_ms());
-            note.append_to(&mut self.said.lock().remembered);
+            note.append_to(&mut self.effects.lock().notes);
         }
     }
 
     /// Marks a reply that was just sent as an answer that the user stopped.
     pub(crate) fn note_stopped(&self, content: &Content) {
-        Note::mark_stopped(&mut self.said.lock().remembered, content);
+        Note::mark_stopped(&mut self.effects.lock().notes, content);
     }
 
     /// Notes that the handler runs, so that entries of an earlier attempt are dropped unless it adds them again.
     pub(crate) fn begin_entries(&self) {
         let owner = Owner::Message(self.first_ticket());
-        let mut said = self.said.lock();
-        if said.remembered.iter().any(Note::is_entry) {
-            count_of(&mut said.entries, &owner);
+        let mut effects = self.effects.lock();
+        if effects.notes.iter().any(Note::is_entry) {
+            count_of(&mut effects.entries, &owner);
         }
     }
 
@@ -74,32 +74,21 @@ impl Scope {
             return Err(PeopleError::OldReplicas);
         }
         entry.check().map_err(|why| PeopleError::HistoryEntry { why })?;
-        let said = &mut *self.said.lock();
-        let count = count_of(&mut said.entries, &owner);
+        let effects = &mut *self.effects.lock();
+        let count = count_of(&mut effects.entries, &owner);
         let note = Note::of_entry(entry, (owner, *count), self.services.store.now_ms());
-        match said.remembered.iter_mut().find(|old| old.place == note.place) {
+        match effects.notes.iter_mut().find(|old| old.place == note.place) {
             Some(old) if is_replaying && old.has_entry_of(&note) => {}
             _ if is_replaying => return Ok(()),
             Some(old) => *old = note,
-            None => said.remembered.push(note),
+            None => effects.notes.push(note),
         }
         *count += 1;
         Ok(())
     }
 
     pub(super) fn has_entries(&self) -> bool {
-        self.said.lock().remembered.iter().any(Note::is_entry)
-    }
-
-    /// Removes and returns the notes of this turn.
-    pub(crate) fn take_remembered(&self) -> Vec<Note> {
-        let said = &mut *self.said.lock();
-        let is_obsolete = |(owner, nth): &(Owner, u32)| {
-            said.entries.iter().any(|(other, count)| other == owner && nth >= count)
-        };
-        let mut notes = std::mem::take(&mut said.remembered);
-        notes.retain(|note| !note.place.as_ref().is_some_and(is_obsolete));
-        notes
+        self.effects.lock().notes.iter().any(Note::is_entry)
     }
 }
 

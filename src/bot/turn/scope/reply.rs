@@ -7,12 +7,13 @@ use std::sync::atomic::Ordering;
 
 use futures_util::TryFutureExt;
 
+use super::Scope;
 use super::sent::Compared;
-use super::{Cause, Scope};
-use crate::bot::delivery::record::{KIND_POST, REDELIVERY};
+use crate::bot::delivery::record::REDELIVERY;
 use crate::bot::delivery::{failures, files, priority, send};
-use crate::bot::error::ReplyError;
+use crate::bot::error::{ReplyError, RuntimeError};
 use crate::bot::services::gate;
+use crate::bot::turn::kind::Kind;
 use crate::content::{Content, Part, Platform, fit};
 use crate::provider::{ContentBody, Priority, Provider, SendError, room};
 use crate::store::{Op, Outgoing};
@@ -26,6 +27,17 @@ impl Scope {
         content: Content,
     ) -> impl Future<Output = Result<(), ReplyError>> {
         self.send_as(id, content, false).map_ok(drop)
+    }
+
+    /// Sends a reply on behalf of the runtime.
+    pub(crate) async fn send_own(&self, id: String, content: Content) -> Result<(), RuntimeError> {
+        let sent = Box::pin(self.send(id.clone(), content)).await;
+        sent.map_err(|source| RuntimeError::Send { chat: self.chat().to_string(), id, source })
+    }
+
+    /// Sends the runtime's notice `name` about this turn's message.
+    pub(crate) async fn notify(&self, name: &str, content: Content) -> Result<(), RuntimeError> {
+        self.send_own(format!("{}/{}/{name}", self.chat(), self.origin), content).await
     }
 
     /// Like [`Scope::send`], but returns `false` if a hook dropped the reply. `is_stopped` marks it in the history as an
@@ -42,7 +54,10 @@ impl Scope {
         let Some((provider, platform)) = self.services.provider(channel) else {
             return Err(ReplyError::NoProvider { channel: channel.clone() });
         };
-        if content.is_question && self.services.people.person && !Box::pin(self.may_ask()).await? {
+        if content.is_question
+            && self.services.people.person
+            && !Box::pin(self.handoff().may_ask()).await?
+        {
             return Ok(true);
         }
         let reply = match self.compare_with_sent(&mut id, &mut content) {
@@ -74,7 +89,7 @@ impl Scope {
 
     /// Runs the hooks on a reply, unless it is an undelivered one that has already passed them.
     fn before_send(&self, id: &str, content: Content) -> Result<Option<Content>, ReplyError> {
-        if self.message.kind == KIND_POST && self.message.id.starts_with(REDELIVERY) {
+        if self.kind == Kind::Post && self.message.id.starts_with(REDELIVERY) {
             return Ok(Some(content));
         }
         let content = self.services.send_hooks.run((self.chat(), id), content, false)?;
@@ -123,20 +138,16 @@ impl Scope {
         let capabilities = provider.capabilities();
         let keep =
             capabilities.listed.max(failures::retained(&self.services, provider.as_ref(), &id));
-        let send = {
-            let mut said = self.said.lock();
-            said.count += 1;
-            Outgoing {
-                id,
-                in_reply_to: self.message.id.clone(),
-                body,
-                turn_seq: said.count,
-                deliver: capabilities.sends,
-                keep,
-            }
+        let send = Outgoing {
+            id,
+            in_reply_to: self.message.id.clone(),
+            body,
+            turn_seq: self.reply_count.fetch_add(1, Ordering::AcqRel) + 1,
+            deliver: capabilities.sends,
+            keep,
         };
-        if self.holding.load(Ordering::Acquire) {
-            self.said.lock().pending.push_back(send);
+        if self.queues_replies() {
+            self.effects.lock().replies.push(send);
             self.streams.queued();
             return Ok(());
         }
@@ -173,7 +184,7 @@ impl Scope {
     }
 
     fn priority(&self) -> Priority {
-        priority::of_turn(&self.message, matches!(self.cause, Cause::Timer(_)))
+        priority::of_turn(&self.message, matches!(self.kind, Kind::Timer(_)))
     }
 
     /// Sends at once, waiting out rate limits and transport faults while the turn lasts.

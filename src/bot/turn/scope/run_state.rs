@@ -1,10 +1,9 @@
-//! What the running handler or step knows about its run: the attempt, the settings, the message after the
-//! hooks and the chat state to commit.
+//! What the running handler or step knows about its run: the attempt, the settings and the message after the hooks.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, MutexGuard};
 
 use super::Scope;
 use crate::bot::calendar::{self, Calendar};
@@ -14,31 +13,13 @@ use crate::bot::overrides::BotOverrides;
 use crate::bot::people::history;
 use crate::bot::recent_failures::FailedAttempt;
 use crate::coordinator::error::LostReason;
+use crate::store::RowKey;
 use crate::store::row_kinds::CHAT_STATE;
-use crate::store::{Expect, Op, RowKey};
 use crate::types::{Message, excerpt};
 
-#[derive(Default)]
-pub(super) struct RunState {
-    attempt: u32,
-    /// The step timeout of the running route or flow, if it has one.
-    step_timeout: Mutex<Option<Duration>>,
-    /// The recorded call that was running when the step timeout expired.
-    timed_out_call: OnceLock<String>,
-    after_hooks: OnceLock<Arc<Message>>,
-    overrides: OnceLock<Box<BotOverrides>>,
-    staged: StagedState,
-}
-
-impl RunState {
-    pub(super) fn new(attempt: u32) -> Self {
-        Self { attempt, ..Self::default() }
-    }
-}
-
 impl StateHost for Scope {
-    fn staged(&self) -> &StagedState {
-        &self.run.staged
+    fn staged(&self) -> MappedMutexGuard<'_, StagedState> {
+        MutexGuard::map(self.effects.lock(), |effects| &mut effects.state)
     }
 
     fn state_row(&self) -> RowKey {
@@ -47,11 +28,6 @@ impl StateHost for Scope {
 }
 
 impl Scope {
-    /// Returns the write of a staged chat state.
-    pub(crate) fn state_write(&self, value: Vec<u8>) -> Op {
-        Op::Put { row: self.state_row(), value, expect: Expect::Any, ttl_ms: None }
-    }
-
     pub(crate) fn set_overrides(&self, current: BotOverrides) {
         self.run.overrides.get_or_init(|| Box::new(current));
     }

@@ -9,10 +9,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Scope;
-use crate::bot::delivery::record::KIND_POST;
-use crate::bot::error::RuntimeError;
 use crate::bot::events::Event;
 use crate::bot::people::history::{Note, PendingNote};
+use crate::bot::turn::kind::Kind;
 use crate::content::{Change, Content};
 use crate::store::row_kinds::SENT_REPLIES;
 use crate::store::{Consistency, Expect, Op, Outgoing, StoreError};
@@ -119,9 +118,7 @@ impl Sent {
 
 impl Scope {
     fn tracks_sent(&self) -> bool {
-        self.journaled().is_some()
-            && self.message.kind != KIND_POST
-            && self.services.has_durable_steps()
+        self.journaled.is_some() && self.kind != Kind::Post && self.services.has_durable_steps()
     }
 
     /// Loads the record of earlier attempts at this message, if there were any.
@@ -139,14 +136,14 @@ impl Scope {
         *self.streams.open.lock() = previews;
         let earlier = replies.len();
         *self.sent.lock() = Sent { replies, earlier, count, is_stored: true, ..Sent::default() };
-        self.said.lock().remembered = notes.into_iter().map(PendingNote::into_note).collect();
+        self.effects.lock().notes = notes.into_iter().map(PendingNote::into_note).collect();
         self.write_at_end(Op::Delete { row, expect: Expect::Any });
         Ok(())
     }
 
     /// Returns `true` if an earlier attempt has noted the user's message for the history.
     pub(crate) fn remembers_user(&self) -> bool {
-        self.said.lock().remembered.iter().any(Note::is_from_user)
+        self.effects.lock().notes.iter().any(Note::is_from_user)
     }
 
     /// Decides whether a reply is sent. This may give it another id, and turn it into an edit.
@@ -164,9 +161,6 @@ impl Scope {
     }
 
     pub(super) fn note_sent(&self, reply: Reply) {
-        if self.journaled().is_none() {
-            return;
-        }
         let mut sent = self.sent.lock();
         if let Some(tag) = reply.2 {
             sent.repeated.remove(&tag);
@@ -185,7 +179,7 @@ impl Scope {
         if !self.tracks_sent() {
             return None;
         }
-        let notes = PendingNote::newest(&self.said.lock().remembered);
+        let notes = PendingNote::newest(&self.effects.lock().notes);
         let (row, mut sent) = (SENT_REPLIES.of(self.chat()), self.sent.lock());
         let replies = sent.replies[sent.replies.len().saturating_sub(REPLIES_MAX)..].to_vec();
         let (message, previews) = (self.message.id.clone(), self.streams.open.lock().clone());
@@ -211,11 +205,7 @@ impl Scope {
                 sent.unused_id(&id)
             };
             content.change.get_or_insert(Change::Replace);
-            if let Err(source) = Box::pin(self.send(id.clone(), content)).await {
-                let chat = self.chat().to_string();
-                let error = RuntimeError::Send { chat: chat.clone(), id, source };
-                self.services.events.error(Some(chat), error);
-            }
+            Box::pin(self.send_own(id, content)).await.unwrap_or_else(|error| self.report(error));
         }
     }
 }

@@ -1,39 +1,15 @@
 //! What a turn knows about its streamed answers: which have a preview, and whether earlier replies are committed.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-
-use parking_lot::Mutex;
-use tokio::sync::Notify;
+use std::sync::atomic::Ordering;
 
 use super::Scope;
 use crate::bot::delivery::preview::Target;
-use crate::bot::error::RuntimeError;
 use crate::bot::services::send_state::Sender;
+use crate::bot::turn::effects::sends;
 use crate::content::Content;
 use crate::provider::{Preview, room};
 use crate::store::{Op, Outgoing};
 use crate::types::VALUE_BYTES_MAX;
-
-/// See the module.
-#[derive(Default)]
-pub(super) struct Streams {
-    /// The ids of the streams that may have a preview and have no final reply, from all attempts.
-    pub(super) open: Mutex<Vec<String>>,
-    /// The number of replies that are queued or being committed.
-    uncommitted: AtomicUsize,
-    previews: AtomicU64,
-    started: Notify,
-}
-
-impl Streams {
-    pub(super) fn queued(&self) {
-        self.uncommitted.fetch_add(1, Ordering::AcqRel);
-    }
-
-    pub(super) fn committed(&self, replies: usize) {
-        self.uncommitted.fetch_sub(replies, Ordering::AcqRel);
-    }
-}
 
 /// A final reply that is being committed with its record. Unless that succeeds, it returns to the turn's queue.
 pub(crate) struct Committing<'s> {
@@ -133,9 +109,10 @@ impl Scope {
     /// Takes the queued replies and returns the operations that commit them, unless they are too large to share a
     /// commit with a record.
     pub(crate) fn commit_with_record(&self) -> (Committing<'_>, Vec<Op>) {
-        let bytes: usize = self.said.lock().pending.iter().map(|send| send.body.len()).sum();
+        let bytes: usize = self.effects.lock().replies.iter().map(|send| send.body.len()).sum();
         let said = if bytes <= VALUE_BYTES_MAX / 2 { self.take_said() } else { Vec::new() };
-        let ops = self.sends(said.clone()).chain(self.sent_write(&said)).collect();
+        let (outbox, _) = self.services.mode.split(said.clone());
+        let ops = sends(self.chat(), outbox).chain(self.sent_write(&said)).collect();
         (Committing { scope: self, said }, ops)
     }
 
@@ -167,9 +144,8 @@ impl Scope {
             return;
         }
         let id = format!("{stream}.x{}.{}", self.fence().0, self.next_preview_seq());
-        if let Err(source) = self.send(id.clone(), Content::deleting(stream)).await {
-            let chat = self.chat().to_string();
-            self.services.events.error(Some(chat.clone()), RuntimeError::Send { chat, id, source });
-        }
+        self.send_own(id, Content::deleting(stream))
+            .await
+            .unwrap_or_else(|error| self.report(error));
     }
 }

@@ -3,26 +3,11 @@
 //! The repetition runs in the turn's own task, so it cannot outlive the turn.
 
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicBool, Ordering};
-
-use tokio::sync::Notify;
+use std::sync::atomic::Ordering;
 
 use super::Scope;
 use crate::bot::error::ReplyError;
 use crate::provider::Gesture;
-
-/// Whether a turn shows the typing indicator.
-#[derive(Default)]
-pub(super) struct Typing {
-    is_on: AtomicBool,
-    started: Notify,
-}
-
-impl Typing {
-    pub(super) fn stop(&self) {
-        self.is_on.store(false, Ordering::Release);
-    }
-}
 
 impl Scope {
     pub(crate) fn stop_typing(&self) {

@@ -3,17 +3,9 @@
 use super::Scope;
 use crate::bot::conversation::core::Core;
 use crate::bot::conversation::log::Signal;
-use crate::bot::delivery::record::KIND_SIGNAL;
 use crate::bot::error::{RuntimeError, SignalError};
-use crate::store::{KIND_DEADLINE, Op};
-
-/// See the module.
-#[derive(Default)]
-pub(super) struct FoundWaits {
-    may_have_deadline: bool,
-    /// The id and name of each signal that no wait has taken.
-    signals: Vec<(String, String)>,
-}
+use crate::bot::turn::kind::Kind;
+use crate::store::Op;
 
 impl Scope {
     pub(crate) fn found_waits(&self, may_have_deadline: bool, signals: &[Signal]) {
@@ -24,13 +16,12 @@ impl Scope {
 
     /// Returns the id of this turn's message if it is a deadline or a signal.
     pub(crate) fn wait_message_id(&self) -> Option<&str> {
-        let is_wait = [KIND_DEADLINE, KIND_SIGNAL].contains(&self.message.kind.as_str());
-        is_wait.then_some(self.message.id.as_str())
+        matches!(self.kind, Kind::Deadline | Kind::Signal).then_some(self.message.id.as_str())
     }
 
     /// Returns the write that makes `due_ms` the chat's deadline. A paused conversation has none.
     pub(crate) fn deadline_write(&self, due_ms: Option<u64>) -> Option<Op> {
-        match due_ms.filter(|_| !self.pauses()) {
+        match due_ms.filter(|_| !self.handoff().pauses()) {
             Some(due_ms) => Some(Op::set_deadline(self.chat(), due_ms)),
             None => (self.waits.lock().may_have_deadline && self.services.has_durable_steps())
                 .then(|| Op::clear_deadline(self.chat())),
@@ -45,8 +36,7 @@ impl Scope {
     }
 
     pub(crate) fn discard_signal(&self, source: SignalError) {
-        let chat = self.chat().to_string();
-        self.services.events.error(Some(chat.clone()), RuntimeError::Signal { chat, source });
+        self.report(RuntimeError::Signal { chat: self.chat().to_string(), source });
     }
 
     /// Reports the signals that were neither received nor are still pending in `conversation`.

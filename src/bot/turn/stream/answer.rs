@@ -62,7 +62,8 @@ impl Answer<'_> {
     pub(super) async fn run(self, source: Source) -> Result<Recorded> {
         let (scope, is_silent, is_markdown) = (&*source.scope, source.is_silent, self.is_markdown);
         let (name, about) = (self.name.clone(), self.about.clone());
-        let may_share_commit = !is_silent && source.run.is_recorded && scope.services().durable;
+        let may_share_commit =
+            !is_silent && source.run.is_recorded && scope.services().mode.is_journaled();
         let (mut committing, mut permit, mut is_sent) = (None, None, false);
         let (slot, permit_slot, sent_slot) = (&mut committing, &mut permit, &mut is_sent);
         let perform: Perform<'_> = Box::new(move |key| {
@@ -103,7 +104,7 @@ impl Answer<'_> {
             None if is_silent => return Ok(recorded),
             None => {
                 // A turn removes a stop only if it has looked for one.
-                scope.is_stopped().await;
+                scope.stops().is_stopped().await;
                 is_sent = send(scope, &recorded, is_markdown).await?;
             }
         }
@@ -119,12 +120,12 @@ impl Answer<'_> {
         let (id, text) = (format!("{STREAM_PREFIX}{}", digest(&key)), Text::default());
         scope.stream_starts();
         // The first look may take a round trip, during which the closure must not start.
-        let was_stopped = !is_silent && scope.is_stopped().await;
+        let was_stopped = !is_silent && scope.stops().is_stopped().await;
         let stopped = async {
             match is_silent {
                 true => std::future::pending().await,
                 false if was_stopped => {}
-                false => scope.stopped().await,
+                false => scope.stops().stopped().await,
             }
         };
         let read = text.read((scope, stopped), &name, limits, open, Call { key });
