@@ -136,6 +136,7 @@ struct Stash {
     links: Arc<Mutex<Vec<Link>>>,
     /// The account is refused, once.
     refuses: Arc<Notify>,
+    sent: Arc<Mutex<Vec<String>>>,
 }
 
 #[async_trait]
@@ -158,6 +159,8 @@ impl Provider for Stash {
     }
 
     async fn send(&self, delivery: &Delivery) -> Result<SentId, SendError> {
+        self.sent.lock().push(delivery.text.clone());
+        tokio::time::sleep(Duration::from_millis(500)).await;
         Ok(SentId(delivery.id.clone()))
     }
 
@@ -179,6 +182,22 @@ async fn stashed(hub: &MemoryHub, provider: Stash) -> (Bot, MemoryCoordinator) {
         .unwrap();
     bot.start().await.unwrap();
     (bot, coordinator)
+}
+
+#[tokio::test(start_paused = true)]
+async fn d2_a_replica_records_its_send_in_flight_before_it_steps_down() {
+    let (hub, provider) = (MemoryHub::with_clock(ManualClock::new()), Stash::default());
+    let (a, _) = stashed(&hub, provider.clone()).await;
+    until("the first connects", || provider.links.lock().len() == 1).await;
+    let (b, _) = stashed(&hub, provider.clone()).await;
+    let ann = ChatKey::new("x", "ann");
+    a.handle().post(&ann, "one").await.unwrap();
+    until("the send starts", || provider.sent.lock().len() == 1).await;
+    provider.refuses.notify_one();
+    until("the second connects", || provider.links.lock().len() == 2).await;
+    b.handle().post(&ann, "two").await.unwrap();
+    until("the next send starts", || provider.sent.lock().len() >= 2).await;
+    assert_eq!(*provider.sent.lock(), ["one", "two"]);
 }
 
 #[tokio::test]

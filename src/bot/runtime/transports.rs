@@ -20,6 +20,9 @@ use crate::store::{Authority, CommitError, Op};
 const RESTART_WAIT: Duration = Duration::from_secs(3);
 /// How often a stopping bot checks whether it is paused.
 const PAUSE_CHECK: Duration = Duration::from_millis(100);
+/// How long a replica that steps down waits for its sends in flight, and how often it checks them.
+const RECORD_WAIT_MAX: Duration = Duration::from_secs(2);
+const RECORD_CHECK: Duration = Duration::from_millis(10);
 /// Longest wait of a replica whose session another took, before it campaigns again.
 const EVICTED_WAIT_MAX: Duration = Duration::from_secs(300);
 /// Whoever led for so long is neither evicted in turn nor refused each time: what ends it now is new.
@@ -245,6 +248,13 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
             }
         }
         runtime.leads(provider.id(), false);
+        // The next holder would send a delivered reply again unless it is recorded as sent.
+        let recorded = async {
+            while lead.check().is_ok() && runtime.sender.has_unrecorded(provider.id()) {
+                tokio::time::sleep(RECORD_CHECK).await;
+            }
+        };
+        let _ = tokio::time::timeout(RECORD_WAIT_MAX, recorded).await;
         if reason == FollowReason::SteppedDown && runtime.phase() == Phase::Open {
             let lost = LostReason::SteppedDown;
             runtime.events.emit(Event::LeaseLost { key: name.clone(), reason: lost });

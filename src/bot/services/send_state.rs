@@ -124,6 +124,12 @@ impl Sender {
         has_task || self.unmarked.lock().keys().any(is_its)
     }
 
+    /// Like [`Sender::is_sending`], but ignores the replies that wait for a retry or a rate limit.
+    pub(crate) fn has_unrecorded(&self, provider: &str) -> bool {
+        self.at_once(provider).available_permits() < ROOMS_AT_ONCE_MAX
+            || self.unmarked.lock().keys().any(|room| room.split(':').next() == Some(provider))
+    }
+
     /// The task is about to look: what becomes ready after this makes it look again.
     pub(crate) fn looking(&self, room: &str) {
         if let Some(task) = self.rooms.lock().get_mut(room) {
