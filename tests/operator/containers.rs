@@ -16,7 +16,8 @@ use support::api::Api;
 use support::cluster::{Arena, free_address};
 use support::demo::Demo;
 
-const BASE: &str = "debian:bookworm-slim";
+/// Replaces the Dockerfile's base image. Under the official tag, other builds on this machine would use it too.
+const BASE: &str = "botmesh-test-base";
 const BALANCER: &str = "botmesh-test-haproxy";
 const PATIENCE: Duration = Duration::from_secs(90);
 /// The longest wait for an answer during a deploy.
@@ -121,7 +122,8 @@ impl Composed {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/Dockerfile");
         run(Command::new("docker")
             .env("DOCKER_BUILDKIT", "0")
-            .args(["build", "--label", &format!("tag={image}"), "--tag", &image, "--file"])
+            .args(["build", "--build-arg", &format!("BASE={BASE}")])
+            .args(["--label", &format!("tag={image}"), "--tag", &image, "--file"])
             .arg(file)
             .arg(&context));
         image
@@ -233,6 +235,12 @@ fn longest_stall(ends: &AtomicBool) -> Duration {
         longest = longest.max(began.elapsed() - pause);
     }
     longest
+}
+
+#[test]
+fn the_test_images_have_private_tags() {
+    assert!([BASE, BALANCER].iter().all(|image| image.starts_with("botmesh-test-")));
+    assert!(include_str!("../../cluster/Dockerfile").contains("\nFROM ${BASE}\n"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
