@@ -17,8 +17,9 @@ use support::bot_api::{BotApi, TOKEN, message};
 use support::discord_api::{self, DiscordApi};
 use support::forms::Posted;
 use support::graph_api::GraphApi;
-use support::mail::{Dovecot, have};
+use support::mail::Dovecot;
 use support::matrix_api::{self, MatrixApi};
+use support::programs::have;
 use support::slack_api::{self, SlackApi};
 use support::smtp::Smtp;
 

@@ -13,7 +13,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::Notify;
 
 use super::support::PAST_LEASE;
-use support::mail::{Aiosmtpd, Dovecot, Relay, have, until};
+use support::mail::{Aiosmtpd, Dovecot, Relay, until};
+use support::programs::have;
 use support::smtp::{Fault, Smtp, field, mail, text};
 
 const ANN: &str = "ann@a.example";
@@ -85,7 +86,7 @@ async fn past_lease(clock: &ManualClock) {
 
 #[tokio::test]
 async fn d4_a_mail_is_answered_in_its_thread() {
-    if !have(&["dovecot", "aiosmtpd"]) {
+    if !have(&["dovecot", "/usr/bin/aiosmtpd"]) {
         return;
     }
     let (dovecot, smtp) = (Dovecot::start(false).await, Aiosmtpd::start().await);
@@ -130,7 +131,7 @@ async fn d4_a_mail_is_answered_in_its_thread() {
 
 #[tokio::test]
 async fn d4_an_independent_client_sends_to_the_fake_smtp_server() {
-    if !have(&["python3"]) {
+    if !have(&["/usr/bin/python3"]) {
         return;
     }
     let smtp = Smtp::start().await;

@@ -477,6 +477,9 @@ async fn encrypted() -> (String, Vec<u8>, Arc<Mutex<Vec<(String, String)>>>) {
 
 #[tokio::test]
 async fn p5_me13_replies_go_by_https_and_are_signed() {
+    if !support::programs::have(&["openssl"]) {
+        return;
+    }
     let (url, cert, taken) = encrypted().await;
     let secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
     let provider = || WebhookProvider::new("hook").reply_url(&url).unwrap();

@@ -12,6 +12,7 @@ use support::api::Api;
 use support::cluster::Arena;
 use support::demo::Demo;
 use support::ports::{free_address, free_ports};
+use support::programs::have;
 use tempfile::TempDir;
 
 const SOON: Duration = Duration::from_secs(60);
@@ -175,6 +176,9 @@ fn hc1_invalid_handler_settings_are_rejected_before_anything_starts() {
 
 #[tokio::test]
 async fn hc2_a_handler_replaces_the_demo_bot_and_inherits_none_of_its_data() {
+    if !have(&["python3"]) {
+        return;
+    }
     let _arena = Arena::enter().await;
     let (dir, ports) = (temp_dir(), (free_ports(1), free_ports(1)));
     let mut demo = Running::start(dir.path(), ports, "up --nodes 1", false);
@@ -220,6 +224,9 @@ async fn hc2_a_handler_replaces_the_demo_bot_and_inherits_none_of_its_data() {
 
 #[tokio::test]
 async fn hc3_a_turn_calls_back_while_its_node_drains_and_shuts_down() {
+    if !have(&["python3"]) {
+        return;
+    }
     let _arena = Arena::enter().await;
     let (dir, ports) = (temp_dir(), (free_ports(3), free_ports(3)));
     let arguments =
@@ -252,6 +259,9 @@ async fn hc3_a_turn_calls_back_while_its_node_drains_and_shuts_down() {
 
 #[tokio::test]
 async fn hc4_up_waits_for_its_command_restarts_it_and_never_leaves_it_behind() {
+    if !have(&["python3"]) {
+        return;
+    }
     let _arena = Arena::enter().await;
     let (dir, ports) = (temp_dir(), (free_ports(1), free_ports(1)));
     let up = Running::start(dir.path(), ports, "up --nodes 1", true);
@@ -281,6 +291,9 @@ async fn hc4_up_waits_for_its_command_restarts_it_and_never_leaves_it_behind() {
 
 #[test]
 fn hc5_a_command_that_cannot_start_is_an_error() {
+    if !have(&["python3"]) {
+        return;
+    }
     let dir = temp_dir();
     fs::write(dir.path().join("broken"), "").unwrap();
     let (public, cluster) = (free_address(), free_address());
@@ -311,6 +324,9 @@ fn hc5_a_command_that_cannot_start_is_an_error() {
 
 #[tokio::test]
 async fn hc6_a_node_is_not_ready_until_its_command_listens() {
+    if !have(&["python3"]) {
+        return;
+    }
     let _arena = Arena::enter().await;
     let (dir, ports) = (temp_dir(), (free_ports(1), free_ports(1)));
     fs::write(dir.path().join("broken"), "").unwrap();
@@ -346,6 +362,9 @@ async fn hc6_a_node_is_not_ready_until_its_command_listens() {
 
 #[test]
 fn hc7_chat_runs_the_handler_of_the_guide() {
+    if !have(&["python3"]) {
+        return;
+    }
     let dir = temp_dir();
     let guide = include_str!("../../docs/guide/http-handlers.md");
     let code = guide.split_once("```python\n").unwrap().1.split_once("```").unwrap().0;
@@ -357,6 +376,9 @@ fn hc7_chat_runs_the_handler_of_the_guide() {
 
 #[test]
 fn hc7_chat_waits_for_a_slow_handler_and_reports_a_missing_one() {
+    if !have(&["python3"]) {
+        return;
+    }
     let dir = temp_dir();
     let mut missing = botmesh(dir.path(), &format!("chat --handler-url http://{}", free_address()));
     let missing = std::thread::spawn(move || finish(&mut missing, "hello\n"));

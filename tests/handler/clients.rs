@@ -66,7 +66,10 @@ fn compiled(project: &Path) -> PathBuf {
     std::fs::create_dir_all(&out).unwrap();
     std::fs::write(out.join("package.json"), r#"{"type":"module"}"#).unwrap();
     let mut tsc = std::process::Command::new("tsc");
-    tsc.args(["--noEmit", "false", "--project"]).arg(project).arg("--outDir").arg(&out);
+    tsc.args(["--skipDefaultLibCheck", "--noEmit", "false", "--project"])
+        .arg(project)
+        .arg("--outDir")
+        .arg(&out);
     assert!(tsc.status().unwrap().success(), "the TypeScript client does not compile");
     out.join("tests/program.js")
 }

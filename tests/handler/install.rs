@@ -13,6 +13,7 @@ use support::api::Api;
 use support::cluster::Arena;
 use support::demo::Demo;
 use support::ports::free_ports;
+use support::programs::have;
 
 /// Compiles the Rust template and runs its test. `cluster/release-check.sh` builds it as a project.
 #[path = "../../src/cli/new/templates/rust/main.rs"]
@@ -212,6 +213,9 @@ async fn hi3_new_never_replaces_a_file_and_writes_nothing_if_it_fails() {
 
 #[tokio::test]
 async fn hi4_new_uses_the_checkout_that_the_binary_was_built_from() {
+    if !have(&["git"]) {
+        return;
+    }
     let home = Home::new();
     home.run(r#"mkdir "Pizza Bot"; cd "Pizza Bot"; "$BINARY" new . --lang rust"#).await;
     let package =

@@ -24,6 +24,7 @@ pub mod member;
 pub mod models;
 pub mod pages;
 pub mod ports;
+pub mod programs;
 pub mod proxy;
 pub mod pulses;
 pub mod session;

@@ -29,21 +29,6 @@ pub async fn until(what: &str, holds: impl Fn() -> bool) {
     }
 }
 
-fn installed(program: &str) -> bool {
-    let dirs = ["/usr/sbin", "/usr/bin", "/usr/local/bin", "/usr/local/sbin"];
-    dirs.iter().any(|dir| Path::new(dir).join(program).exists())
-}
-
-/// Whether a test can run that needs these; says so where it cannot.
-pub fn have(programs: &[&str]) -> bool {
-    let missing: Vec<&&str> = programs.iter().filter(|program| !installed(program)).collect();
-    if !missing.is_empty() {
-        let test = std::thread::current().name().unwrap_or("a test").to_owned();
-        eprintln!("SKIPPED {test}: not installed: {missing:?}");
-    }
-    missing.is_empty()
-}
-
 /// A Dovecot of one user, whose password is `secret`; killed with the test.
 pub struct Dovecot {
     dir: TempDir,

@@ -1,5 +1,5 @@
 /**
- * What `tests/handler/clients.rs` runs: it prints what it did under which fence, a JSON document a line.
+ * Run by `tests/handler/clients.rs`. Prints each action and its fencing token as a JSON line.
  *
  * program.js count NODES SECRET CHAT TIMES    counts under the chat's turn
  * program.js hold NODES SECRET CHAT           takes the turn, and says when it is lost

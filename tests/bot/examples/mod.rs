@@ -235,7 +235,7 @@ fn matrix_answers() {
 
 #[test]
 fn email_answers_in_the_thread() {
-    if !mail::have(&["dovecot"]) {
+    if !support::programs::have(&["dovecot"]) {
         return;
     }
     let runtime = tokio::runtime::Runtime::new().unwrap();

@@ -310,7 +310,7 @@ impl People for Post {
 
 #[test]
 fn case_w20_mail_is_answered_once_whatever_becomes_of_the_process_that_reads_it() {
-    if !mail::have(&["dovecot"]) {
+    if !support::programs::have(&["dovecot"]) {
         return;
     }
     let runtime = tokio::runtime::Runtime::new().unwrap();

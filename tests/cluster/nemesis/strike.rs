@@ -529,6 +529,11 @@ fn is_poisonous() -> bool {
 
 /// Whether strace may make calls fail here.
 fn can_trace() -> Result<(), String> {
+    // Yama, which Ubuntu enables, lets a user trace a new child but not attach to a running node.
+    let scope = std::fs::read_to_string("/proc/sys/kernel/yama/ptrace_scope");
+    if scope.is_ok_and(|scope| scope.trim() != "0") && !rustix::process::geteuid().is_root() {
+        return Err("attaching strace needs root".to_owned());
+    }
     let inject = "inject=fdatasync:error=EIO";
     let tried = Command::new("strace")
         .args(["-f", "-qq", "-e", "trace=fdatasync", "-e", inject, "-o", "/dev/null", "true"])
