@@ -3,6 +3,9 @@
 #
 #   cluster/release-check.sh [CHECK...]     # default: all
 #
+# defaults The library and the binary type-check with the default features, and without the features that
+#          the tests enable in dependencies.
+# tests    The tests of the `release` profile pass: benchmarks, containers and the release files.
 # package  `cargo package` builds and verifies the crate, which contains no tests. The project that
 #          `botmesh new --lang rust` writes depends on that package, passes its test, and runs `up`.
 # fresh    A new crate without our lock file depends on the last commit through a git URL. It resolves
@@ -15,13 +18,13 @@
 # upgrade  A cluster of each released binary is upgraded node by node under load. From protocol
 #          version 8 on, it is also rolled back before the upgrade is finalized.
 #
-# Needs the git history, and writes only to the target directory. `up` listens on three consecutive
-# ports from each of PUBLIC_PORT and CLUSTER_PORT (default: 18101 and 19101).
+# Needs the git history, and writes only to the target directory and to Docker images named botmesh-*.
+# `up` listens on three consecutive ports from each of PUBLIC_PORT and CLUSTER_PORT (default: 18101 and 19101).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-CHECKS=(package fresh rustdoc python macos upgrade)
-RELEASES=(d375bf3 bd37f2d)
+CHECKS=(defaults tests package fresh rustdoc python macos upgrade)
+RELEASES=(d375bf3 bd37f2d a1935f8)
 repo=$PWD
 work=$(realpath -m "${CARGO_TARGET_DIR:-target}/release-check")
 shared="$work/target"
@@ -32,9 +35,16 @@ features=$(sed -n 's/^features = \[\(.*\)\]/\1/p' Cargo.toml | tr -d '" ')
 # Runs cargo in the shared target directory, without optimization or debug information. The overrides
 # also apply to our own manifest, which would otherwise compile the dependencies with other settings.
 shared_cargo() {
-  CARGO_TARGET_DIR="$shared" CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CFLAGS="" cargo --quiet \
+  CARGO_TARGET_DIR="$shared" CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CFLAGS="" RUSTC_WORKSPACE_WRAPPER="" \
+    cargo --quiet \
+    --config 'profile.dev.opt-level=0' \
     --config 'profile.dev.package."*".opt-level=0' \
-    --config 'profile.dev.package.validit.debug-assertions=false' "$@"
+    --config 'profile.dev.package."*".codegen-units=1' \
+    --config 'profile.dev.package."*".debug-assertions=false' \
+    --config 'profile.dev.package.botmesh.codegen-units=16' \
+    --config 'profile.dev.package.argon2.opt-level=3' \
+    --config 'profile.dev.package.argon2.overflow-checks=false' \
+    --config=profile.dev.package.{clap_builder,openraft,tokio}.debug-assertions=true "$@"
 }
 
 fail() {
@@ -87,6 +97,14 @@ answers_under_up() (
   done
 )
 
+defaults() {
+  shared_cargo check --locked --package botmesh
+}
+
+tests() {
+  tests/run --strict --profile release
+}
+
 package() {
   unpack_crate
   local extra
@@ -130,7 +148,7 @@ tokio = "1"
 TOML
   # tests/operator/released covers the API of older releases, and that of the slow-building WhatsApp Web client.
   unpack "$release"
-  cp "$work/$release"/examples/*.{rs,png} "$crate/examples/"
+  cp -r "$work/$release"/examples/{*.rs,*.png,assistant} "$crate/examples/"
   rm "$crate/examples/whatsapp_web.rs"
   (
     cd "$crate"
@@ -184,11 +202,13 @@ upgrade() {
       unpack "$release"
       # The releases share a target directory, so cargo must not take one for the other.
       touch "$work/$release"/src/{lib,main}.rs
-      (cd "$work/$release" && CARGO_INCREMENTAL=0 cargo build --quiet --locked --bin botmesh --target-dir "$work/target-old")
+      (cd "$work/$release" && CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false RUSTC_WORKSPACE_WRAPPER="" \
+        cargo build --quiet --locked --bin botmesh --target-dir "$work/target-old" \
+        --config 'profile.dev.package."*".codegen-units=1')
       cp "$work/target-old/debug/botmesh" "$binary"
     fi
     echo "upgrading from $release"
-    TEST_RELEASED_BINARY="$binary" cargo nextest run --locked -E 'test(/m5_.*release/)'
+    TEST_RELEASED_BINARY="$binary" tests/run -E 'test(/m5_.*release/)'
   done
 }
 

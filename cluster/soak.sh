@@ -1,34 +1,41 @@
 #!/usr/bin/env bash
 # Runs the nemesis for as long as requested: three real processes under load, one fault after another.
 #
-#   cluster/soak.sh --minutes 60 [--seed 7] [--debug]
+#   cluster/soak.sh --minutes 60 [--seed 7] [--debug] [--nemesis-only]
 #
-# It first runs the simulation with 500 seeds, and the property tests with inputs from the seed.
+# It first runs the long tests of the `soak` profile, the simulation with 500 seeds, and the property tests
+# with inputs from the seed. `--nemesis-only` skips those.
 # The seed also determines the order of the faults, and a failed run prints it. Faults that need root or
 # libfaketime are listed and left out if the machine lacks them. The nodes are a release build, or
 # with `--debug` the build that the tests use. Writes only to the target directory.
 # Set TEST_PAYMENTS=off to run without the payment workload.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source tests/support/cargo.sh
 
 usage() {
-  echo "usage: cluster/soak.sh --minutes N [--seed S] [--debug]" >&2
+  echo "usage: cluster/soak.sh --minutes N [--seed S] [--debug] [--nemesis-only]" >&2
   exit 2
 }
 
-minutes="" seed="$(date +%s)" release=1
+minutes="" seed="$(date +%s)" release=1 nemesis_only=0
 while (($#)); do
   case "$1" in
     --minutes) minutes="${2:-}"; shift 2 || usage ;;
     --seed) seed="${2:-}"; shift 2 || usage ;;
     --debug) release=0; shift ;;
+    --nemesis-only) nemesis_only=1; shift ;;
     *) usage ;;
   esac
 done
 [[ "$minutes" =~ ^[0-9]+([.][0-9]+)?$ && "$seed" =~ ^[0-9]+$ ]] || usage
 
-BOTMESH_SEEDS=500 cargo test --locked --test sim -- i3_
-PROPTEST_RNG_SEED="$seed" cargo test --locked --lib
+nemesis=nemesis::b1_e2_g1_k6_the_group_keeps_its_word_whatever_fails
+if ((!nemesis_only)); then
+  tests/run --profile soak -E "not test(=$nemesis)"
+  BOTMESH_SEEDS=500 cargo test --locked --test cluster -- sim::i3_
+  PROPTEST_RNG_SEED="$seed" cargo test --locked --lib
+fi
 
 if ((release)); then
   cargo build --locked --release --package poisonous --example poisonous
@@ -38,5 +45,5 @@ else
   cargo build --locked --example poisonous
 fi
 export TEST_SOAK_MINUTES="$minutes" TEST_SEED="$seed"
-exec cargo test --locked --test nemesis -- \
-  --exact --nocapture b1_e2_g1_k6_the_group_keeps_its_word_whatever_fails
+backdate_generated_file
+exec cargo test --locked --test cluster -- --exact --nocapture "$nemesis"

@@ -7,7 +7,9 @@
 
 mod bot_layers;
 mod circles;
+mod gate;
 mod row_kinds;
+mod test_command;
 mod wording;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -117,8 +117,13 @@ impl Ledger {
     /// Waits until every acknowledged message is answered, and sees that none is answered twice.
     pub async fn every_message_is_answered_once(&self, demo: &Demo) {
         for page in &self.pages {
+            // Most messages are already answered, and one request finds all of those.
+            let listed = demo.replies(1, &page.chat).await;
             for id in &page.messages {
-                let reply = demo.answer_to(1, id, &page.chat, ANSWER).await;
+                let reply = match listed.iter().find(|reply| reply.in_reply_to == *id) {
+                    Some(reply) => reply.clone(),
+                    None => demo.answer_to(1, id, &page.chat, ANSWER).await,
+                };
                 assert_eq!(reply.text, format!("echo: {id}"));
             }
             // One more than was acknowledged may have been taken: its answer died on the way.

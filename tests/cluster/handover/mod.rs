@@ -206,7 +206,7 @@ impl Talk {
     async fn hears(&mut self, texts: &[&str]) {
         self.heard.extend(texts.iter().map(|text| (*text).to_owned()));
         let until = Instant::now() + PATIENCE;
-        let mut last = None;
+        let (mut last, mut pause) = (None, Duration::from_millis(10));
         while Instant::now() < until {
             let now = self.listed().await;
             if now.as_ref().is_some_and(|now| now.len() >= self.heard.len()) {
@@ -214,7 +214,9 @@ impl Talk {
                 return;
             }
             last = now.or(last);
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            // Retry delays make some waits long, and frequent polls would keep the nodes busy.
+            tokio::time::sleep(pause).await;
+            pause = pause.mul_f32(1.1).min(Duration::from_millis(200));
         }
         panic!("{}: heard {last:?} and not {:?}", self.chat, self.heard);
     }

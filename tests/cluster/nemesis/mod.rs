@@ -7,7 +7,7 @@
 //! the group has to serve again, and every user to be answered, within a bound. A run that met too few kinds of fault fails as
 //! *coverage*: it has shown nothing.
 //!
-//! Here every kind once. `cluster/soak.sh --minutes N [--seed S]` goes on for as long as asked.
+//! `tests/run --profile soak` injects every kind once. `cluster/soak.sh --minutes N [--seed S]` goes on for as long as asked.
 
 mod bank;
 mod gallery;

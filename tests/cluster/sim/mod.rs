@@ -1,6 +1,6 @@
 //! The simulated group (guarantee I3): exact replay, a sweep over many seeds, and bugs put in on purpose.
 //!
-//! `BOTMESH_SEEDS=5000 cargo nextest run --test sim -E 'test(/sweep/)'` sweeps further, and
+//! `BOTMESH_SEEDS=5000 cargo test --test cluster sim::i3_` sweeps further, and
 //! `BOTMESH_SEED=17` runs the one.
 
 mod load;
@@ -20,8 +20,8 @@ use load::Bugs;
 use parking_lot::Mutex;
 use storm::{Kind, Plan, Run};
 
-/// The default number of seeds, which take about two minutes of CPU time. `cluster/soak.sh` runs more.
-const SEEDS: u64 = 150;
+/// The default number of seeds. `cluster/soak.sh` runs enough to also check the coverage of the sweeps.
+const SEEDS: u64 = 24;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap())

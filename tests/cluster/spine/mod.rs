@@ -37,12 +37,20 @@ const LONG_MS: u64 = 600_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn b1_three_thousand_tickets_through_three_nodes_are_granted_in_order() {
-    const EACH: usize = 1_000;
+    tickets_are_granted_in_order::<1_000>().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn b1_three_hundred_tickets_through_three_nodes_are_granted_in_order() {
+    tickets_are_granted_in_order::<100>().await;
+}
+
+async fn tickets_are_granted_in_order<const EACH: usize>() {
     let cluster = Cluster::start(Options::nodes(3)).await;
     let prefix = Prefix::new(cluster.api(), "b1");
     let sessions = join_all((0..3).map(|node| prefix.open(node, LONG_MS))).await;
 
-    // Phase 1: all tickets at once, a thousand at each node.
+    // Phase 1: all tickets at once, a third at each node.
     let start = Arc::new(Barrier::new(3 * EACH));
     let mut taking = tokio::task::JoinSet::new();
     for (node, &session) in sessions.iter().enumerate() {
@@ -164,8 +172,16 @@ async fn e2_a_dead_sessions_turn_passes_on_after_its_lease_and_not_before() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn case_c9_ten_thousand_turns_with_every_third_answer_lost_leave_no_orphan() {
+    lost_answers_leave_no_orphan::<200>().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn case_c9_a_thousand_turns_with_every_third_answer_lost_leave_no_orphan() {
+    lost_answers_leave_no_orphan::<20>().await;
+}
+
+async fn lost_answers_leave_no_orphan<const TURNS: usize>() {
     const CHATS: usize = 50;
-    const TURNS: usize = 200;
     let cluster = Cluster::start(Options::nodes(3)).await;
     let mut proxies = Vec::new();
     for node in &cluster.nodes {
