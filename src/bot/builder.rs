@@ -47,8 +47,7 @@ use super::services::{
     PAUSES_AT_ONCE_MAX, Phase, STREAM_COMMITS_AT_ONCE_MAX, Services, TURNS_AT_ONCE_MAX,
 };
 use super::turn::interrupted::Apart;
-use super::turn::outages::Outages;
-use super::turn::postpone::Postponed;
+use super::turn::outages::{Outages, Postponed};
 use super::turn::runtime::{RetryIf, Runtime};
 use super::turn::step_timer::StepTimer;
 use super::work_metrics::WorkMetrics;

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use regex::Regex;
 
-use super::command::{is_typed, without_bot_name};
-use super::delivery::record::OWN_KINDS;
+use super::command::without_bot_name;
 use super::handler::AnyHandler;
 use super::overrides::{self, RouteOverrides, RouteOverridesFn};
+use super::turn::stop::is_stop_word;
 use crate::content::{Kind, Received, Word, word};
 use crate::types::Message;
 
@@ -104,14 +104,6 @@ impl RouteOptions {
         let is_blank = self.stop_words.iter().any(|word| word.trim().is_empty());
         is_blank.then(|| "a stop word is empty; pass a word to stop_on".to_owned())
     }
-}
-
-/// Returns `true` if the user typed one of `words`.
-pub(crate) fn is_stop_word(words: Option<&[String]>, message: &Message) -> bool {
-    let is_said = |word: &String| is_typed(word, message.text_without_mention());
-    words.is_some_and(|words| words.iter().any(is_said))
-        && !message.kind.starts_with(OWN_KINDS)
-        && message.received() == Received::Text
 }
 
 /// A message predicate, created by [`Route::when`]. A predicate equals only its own clones.
@@ -550,6 +542,7 @@ impl Routes {
 #[cfg(test)]
 mod tests {
     use super::super::handler::Cloned;
+    use super::turn::stop::is_stop_word;
     use super::*;
     use crate::content::{Choice, File, MediaKind};
     use crate::types::ChatKey;

@@ -19,7 +19,7 @@ use super::convo::Convo;
 use super::core::Core;
 use super::identity::Naming;
 use super::input::{number, yes_and_no};
-use super::log::{Awaited, Ending, Outcome};
+use super::log::{Ending, Outcome};
 use super::shown::Shown;
 use crate::bot::error::{ConvoError, ReplyError};
 use crate::content::positions::whole_number;

@@ -33,7 +33,7 @@ impl CommitMode {
     }
 
     /// Splits replies into those that a commit stores and those that the turn delivers after that commit.
-    pub(crate) fn split(self, replies: Vec<Outgoing>) -> (Vec<Outgoing>, Vec<Outgoing>) {
+    pub(crate) fn divide(self, replies: Vec<Outgoing>) -> (Vec<Outgoing>, Vec<Outgoing>) {
         match self {
             Self::Journaled => (replies, Vec::new()),
             Self::Direct => {

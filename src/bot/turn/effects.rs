@@ -60,7 +60,7 @@ impl Effects {
         if !mode.is_fenced() {
             separate.extend(state.take().into_iter().chain(history.take()));
         }
-        let (outbox, direct) = mode.split(replies);
+        let (outbox, direct) = mode.divide(replies);
         ops.extend(sends(chat, outbox).chain(history).chain(writes).chain(state));
         ops.extend(acknowledge.map(Op::Acknowledge));
         Commit { separate, ops, direct }

@@ -147,7 +147,7 @@ impl Finisher<'_> {
         self.run.scope.report_failure(error);
         if self.retries.is_none() {
             // It does not come again, and what it said was said.
-            let (_, said) = self.run.runtime.mode.split(self.run.scope.take_said());
+            let (_, said) = self.run.runtime.mode.divide(self.run.scope.take_said());
             return self.run.scope.deliver(&said).await;
         }
         let known = self.run.runtime.coordinator.interruptions(self.run.scope.turn());

@@ -82,7 +82,7 @@ pub(crate) mod runtime;
 pub(crate) mod scope;
 pub(crate) mod state;
 pub(crate) mod step_timer;
-mod stop;
+pub(crate) mod stop;
 pub(crate) mod stream;
 mod taps;
 pub(crate) mod timers;

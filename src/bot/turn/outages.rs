@@ -11,6 +11,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::clock::{BootInstant, Clock};
+use crate::coordinator::Turn;
+use crate::types::{Incarnation, TicketId};
 use crate::watch;
 
 /// A message's first delay. Each further one is twice as long.
@@ -118,5 +120,22 @@ impl Outage {
         if self.service.reported.lock().cause.take().is_some() {
             tracing::info!(service = self.service.name, "the service is available again");
         }
+    }
+}
+
+/// The notes for the turns that this replica has reassigned to itself and that have not been granted yet.
+#[derive(Default)]
+pub(crate) struct Postponed(Mutex<BTreeMap<TicketId, (Incarnation, Option<Outage>)>>);
+
+impl Postponed {
+    pub(super) fn insert(&self, turn: &Turn, outage: Option<Outage>) {
+        let mut notes = self.0.lock();
+        notes.retain(|_, (session, _)| *session >= turn.incarnation());
+        notes.insert(turn.ticket(), (turn.incarnation(), outage));
+    }
+
+    pub(super) fn take(&self, ticket: TicketId) -> Option<Option<Outage>> {
+        let (_, outage) = self.0.lock().remove(&ticket)?;
+        Some(outage)
     }
 }

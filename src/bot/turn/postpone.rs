@@ -7,10 +7,7 @@
 //! Crashes are counted in a row, and are isolated like [interruptions](super::interrupted). Replicas can share a
 //! service, so the last retries also hold a leader lease.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
-
-use parking_lot::Mutex;
 
 use super::outages::Outage;
 use super::runtime::Runtime;
@@ -20,7 +17,6 @@ use crate::bot::services::Phase;
 use crate::coordinator::{Lead, Turn};
 use crate::store::row_kinds::RETRY_DELAYS;
 use crate::store::{Expect, Op, RowKey, StoreError};
-use crate::types::{Incarnation, TicketId};
 
 /// After this number of crashes, a message is retried alone.
 const CRASHES_UNTIL_ALONE: u32 = 3;
@@ -44,24 +40,11 @@ pub(crate) struct Rerun {
     isolation: Option<Lead>,
 }
 
-/// The notes for the turns that this replica has reassigned to itself and that have not been granted yet.
-#[derive(Default)]
-pub(crate) struct Postponed(Mutex<BTreeMap<TicketId, (Incarnation, Option<Outage>)>>);
-
-impl Postponed {
-    fn insert(&self, turn: &Turn, outage: Option<Outage>) {
-        let mut notes = self.0.lock();
-        notes.retain(|_, (session, _)| *session >= turn.incarnation());
-        notes.insert(turn.ticket(), (turn.incarnation(), outage));
-    }
-
-    pub(super) fn take(&self, ticket: TicketId) -> Option<Rerun> {
-        let (_, outage) = self.0.lock().remove(&ticket)?;
-        Some(Rerun { outage, ..Rerun::default() })
-    }
-}
-
 impl Rerun {
+    pub(super) fn after(outage: Option<Outage>) -> Self {
+        Self { outage, ..Self::default() }
+    }
+
     /// Reads the message's count of crashes.
     pub(super) async fn load(&mut self, runtime: &Runtime, turn: &Turn) {
         self.crashes = stored_crashes(runtime, turn).await.unwrap_or_else(|error| {

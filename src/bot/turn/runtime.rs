@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::interrupted::Apart;
-use super::outages::Outages;
-use super::postpone::Postponed;
+use super::outages::{Outages, Postponed};
 use super::step_timer::StepTimer;
 use crate::bot::answers::AnswerOptions;
 use crate::bot::conversation::flow::AnyFlow;

@@ -269,7 +269,7 @@ impl Scope {
         writes: Vec<Op>,
         said: &[Outgoing],
     ) -> Result<Vec<Revision>, CommitError> {
-        let (outbox, direct) = self.services.mode.split(said.to_vec());
+        let (outbox, direct) = self.services.mode.divide(said.to_vec());
         let listed = outbox.len();
         let ops: Vec<Op> = writes
             .into_iter()

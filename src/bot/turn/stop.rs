@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::bot::command::is_typed;
 use crate::bot::delivery::gathered::Journaled;
-use crate::bot::route::is_stop_word;
+use crate::bot::delivery::record::OWN_KINDS;
 use crate::bot::services::Services;
+use crate::content::Received;
 use crate::coordinator::Turn;
 use crate::store::{JournalRecord, Op, StoreError};
-use crate::types::{KIND_STOP, TicketId, hidden};
+use crate::types::{KIND_STOP, Message, TicketId, hidden};
 
 /// The number of waiting messages that are read at once.
 const PAGE: usize = 64;
@@ -33,6 +35,14 @@ struct Found {
     tickets: Vec<TicketId>,
     is_watched: bool,
     is_reported: bool,
+}
+
+/// Returns `true` if the user typed one of `words`.
+pub(crate) fn is_stop_word(words: Option<&[String]>, message: &Message) -> bool {
+    let is_said = |word: &String| is_typed(word, message.text_without_mention());
+    words.is_some_and(|words| words.iter().any(is_said))
+        && !message.kind.starts_with(OWN_KINDS)
+        && message.received() == Received::Text
 }
 
 impl Found {

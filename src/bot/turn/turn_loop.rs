@@ -64,7 +64,7 @@ pub(crate) async fn journaled(runtime: Arc<Runtime>) {
         runtime.intake.came(journaled.turn.ticket());
         let postponed = runtime.postponed.take(journaled.turn.ticket());
         if journaled.record.attempts > 0 || postponed.is_some() {
-            retry(runtime.clone(), journaled, postponed.unwrap_or_default());
+            retry(runtime.clone(), journaled, Rerun::after(postponed.flatten()));
             continue;
         }
         let JournaledTurn { turn, record } = journaled;

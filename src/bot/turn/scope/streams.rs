@@ -111,7 +111,7 @@ impl Scope {
     pub(crate) fn commit_with_record(&self) -> (Committing<'_>, Vec<Op>) {
         let bytes: usize = self.effects.lock().replies.iter().map(|send| send.body.len()).sum();
         let said = if bytes <= VALUE_BYTES_MAX / 2 { self.take_said() } else { Vec::new() };
-        let (outbox, _) = self.services.mode.split(said.clone());
+        let (outbox, _) = self.services.mode.divide(said.clone());
         let ops = sends(self.chat(), outbox).chain(self.sent_write(&said)).collect();
         (Committing { scope: self, said }, ops)
     }
