@@ -184,7 +184,7 @@ async fn stashed(hub: &MemoryHub, provider: Stash) -> (Bot, MemoryCoordinator) {
     (bot, coordinator)
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn d2_a_replica_records_its_send_in_flight_before_it_steps_down() {
     let (hub, provider) = (MemoryHub::with_clock(ManualClock::new()), Stash::default());
     let (a, _) = stashed(&hub, provider.clone()).await;
