@@ -24,7 +24,7 @@ fn assistant(bot: BotBuilder, probe: Probe) -> BotBuilder {
     let step = async move |_: At, c: &mut Convo<()>| {
         c.stream("answer", async |_| model(in_flow.clone(), "long".to_owned()).await).await?;
         let is_stopped = c.is_stopped().await?;
-        let answer = c.ask(if is_stopped { "Stopped. Why?" } else { "Why?" }).await?;
+        let answer = c.ask(if is_stopped { "Stopped. Why?" } else { "Why?" }).id("why").await?;
         c.say(format!("Because {answer}.")).await?;
         c.end()
     };
