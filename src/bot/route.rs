@@ -542,7 +542,6 @@ impl Routes {
 #[cfg(test)]
 mod tests {
     use super::super::handler::Cloned;
-    use super::turn::stop::is_stop_word;
     use super::*;
     use crate::content::{Choice, File, MediaKind};
     use crate::types::ChatKey;
