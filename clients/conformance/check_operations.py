@@ -162,6 +162,7 @@ def check_questions(rig: Rig) -> None:
 
 def check_changed_questions(rig: Rig) -> None:
     """An answer counts only for the question that the user saw, as `id` and `about` define it."""
+    ann = rig.user()
     for options, text, is_same in [
         ("{}", "Pay 90?", False),
         ('{"id":"pay"}', "Pay 90?", False),
@@ -169,12 +170,12 @@ def check_changed_questions(rig: Rig) -> None:
         ('{"id":"pay","about":10}', "Pay 10 by 18:00?", True),
     ]:
         rig.outside.results["offer"] = "Pay 10?"
-        ann = rig.user().says(f"/enter offer {options}").hears("Pay 10?")
+        ann.says(f"/enter offer {options}").hears("Pay 10?")
         rig.outside.results["offer"] = text
         if not is_same:
             ann.says("sure").hears(text)
         ann.says("yes").hears(f"yes to {text}")
-    ann = rig.user().says("/enter offer {}").hears(text)
+    ann.says("/enter offer {}").hears(text)
     for text in ["Pay 1?", "Pay 2?"]:
         rig.outside.results["offer"] = text
         ann.says("yes").hears(text)
