@@ -247,7 +247,6 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
                 () = runtime.is_quiet(provider.id()) => {}
             }
         }
-        runtime.leads(provider.id(), false);
         // The next holder would send a delivered reply again unless it is recorded as sent.
         let recorded = async {
             while lead.check().is_ok() && runtime.sender.has_unrecorded(provider.id()) {
@@ -255,6 +254,7 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
             }
         };
         let _ = tokio::time::timeout(RECORD_WAIT_MAX, recorded).await;
+        runtime.leads(provider.id(), false);
         if reason == FollowReason::SteppedDown && runtime.phase() == Phase::Open {
             let lost = LostReason::SteppedDown;
             runtime.events.emit(Event::LeaseLost { key: name.clone(), reason: lost });
