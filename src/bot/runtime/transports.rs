@@ -249,11 +249,15 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
         }
         // The next holder would send a delivered reply again unless it is recorded as sent.
         let recorded = async {
-            while lead.check().is_ok() && runtime.sender.has_unrecorded(provider.id()) {
+            while runtime.sender.has_unrecorded(provider.id()) {
                 tokio::time::sleep(RECORD_CHECK).await;
             }
         };
-        let _ = tokio::time::timeout(RECORD_WAIT_MAX, recorded).await;
+        tokio::select! {
+            biased;
+            _ = lead.lost() => {}
+            _ = tokio::time::timeout(RECORD_WAIT_MAX, recorded) => {}
+        }
         runtime.leads(provider.id(), false);
         if reason == FollowReason::SteppedDown && runtime.phase() == Phase::Open {
             let lost = LostReason::SteppedDown;
