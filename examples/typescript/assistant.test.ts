@@ -80,9 +80,10 @@ test('the assistant', async (t) => {
     await bob.says('Any news?')
     await bob.hears(/^Your refund is being reviewed/)
     await node.restart()
-    await bob.signal('approved-B42', true)
+    const conversation = shop[0]?.split(' in ')[1] ?? ''
+    await bob.signal('approved-B42', true, { conversation })
     await bob.hears('Done.')
-    deepEqual(shop, ['review B42 for webchat:bob', 'refund 500 EUR for B42'])
+    deepEqual(shop, [`review B42 for webchat:bob in ${conversation}`, 'refund 500 EUR for B42'])
     await bob.says('Thanks')
     await bob.hears('You are welcome.')
     for (const prompt of prompts.slice(-2)) {

@@ -78,7 +78,9 @@ async function refund(
     return 'The customer declined the refund.'
   }
   if (euros > 100) {
-    await c.once('review', ({ key }) => shop(key, `review ${order} for ${c.chat}`))
+    // The manager's signal names this conversation, so it cannot approve a later refund.
+    const review = `review ${order} for ${c.chat} in ${c.conversationId}`
+    await c.once('review', ({ key }) => shop(key, review))
     await c.say('A manager will review your refund.')
     try {
       const approved = await c.waitFor(`approved-${order}`, { timeoutMs: APPROVAL_TIMEOUT_MS })

@@ -64,6 +64,13 @@ fn ht2_ht3_the_typescript_sdk_authenticates_turns_and_tolerates_awkward_handlers
 }
 
 #[test]
+fn ch7_ch10_ch11_ch18_typescript_conversations_replay_faithfully_and_clean_up() {
+    let Some(out) = build("conversations") else { return };
+    node_test(&out.join("clients/typescript/tests/replay.test.js"));
+    node_test(&out.join("clients/typescript/tests/control.test.js"));
+}
+
+#[test]
 fn the_typescript_examples_book_a_table_and_refund_an_order() {
     let Some(out) = build("examples") else { return };
     node_test(&out.join("examples/typescript/restaurant.test.js"));

@@ -21,16 +21,22 @@ export type {
   RichContent,
   Row,
 } from './bot/content.js'
-export type { Context, ConversationRef, OnceOptions, Shared } from './bot/context.js'
-export type { AskOptions, Choice, Conversation, FileMessage } from './bot/conversation.js'
+export type { Context, ConversationRef, Shared } from './bot/context.js'
+export type { Choice, Conversation, FileMessage } from './bot/conversation.js'
 export {
+  ConversationEndedError,
+  InvalidAnswerError,
   NoAnswerError,
   NoRetryError,
   OperationError,
   RetryAfterError,
+  TooLongError,
   TurnEndedError,
 } from './bot/errors.js'
+export type { ErrorClass } from './bot/failure.js'
 export type { AsJson } from './bot/json.js'
+export { type Asked, type AskOptions, Signal } from './bot/question.js'
+export type { OnceOptions } from './bot/recorded.js'
 export type { MessageKind } from './bot/routes.js'
 export type { NodeRequest, NodeResponse, Server } from './bot/server.js'
 export type { CallInfo, Source, Streamed, StreamOptions } from './bot/stream.js'

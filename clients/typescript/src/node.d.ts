@@ -105,6 +105,7 @@ declare module 'node:process' {
     readonly env: Record<string, string | undefined>
     readonly execPath: string
     readonly platform: string
+    readonly versions: Record<string, string | undefined>
     on(event: 'SIGINT' | 'SIGTERM' | 'exit', listener: () => void): this
     off(event: 'SIGINT' | 'SIGTERM' | 'exit', listener: () => void): this
   }
@@ -113,9 +114,14 @@ declare module 'node:process' {
 }
 
 declare module 'node:timers/promises' {
+  export function setImmediate(): Promise<void>
   export function setTimeout(ms: number): Promise<void>
 }
 
 declare module 'node:url' {
   export function fileURLToPath(url: URL): string
+}
+
+declare module 'node:util' {
+  export function isDeepStrictEqual(one: unknown, other: unknown): boolean
 }

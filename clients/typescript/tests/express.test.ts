@@ -63,4 +63,16 @@ test('a bot answers in Express, or waits until a parser leaves it the raw body',
     await ann.says('grüß dich')
     await ann.hears('grüß dich, attempt 1')
   }
+
+  // The two results together exceed the parser's default limit of 100 kB.
+  parser = express.json({ verify })
+  const long = bot.conversation('long', async (c) => {
+    for (const name of ['a', 'b']) await c.once(name, () => name.repeat(60_000))
+    return `${await c.ask('more?')}, attempt ${c.attempt}`
+  })
+  bot.onText('long', (ctx) => ctx.enter(long))
+  await ann.says('long')
+  await ann.hears('more?')
+  await ann.says('no')
+  await ann.hears('no, attempt 1')
 })

@@ -6,7 +6,7 @@ import { createServer } from 'node:http'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-import { Bot, type Context, NoRetryError, TurnEndedError } from '../src/index.js'
+import { Bot, NoRetryError, TurnEndedError } from '../src/index.js'
 import { TestBot, type User } from '../src/testing/index.js'
 
 /** A promise with its `resolve` function. */
@@ -147,19 +147,6 @@ test('turns', async (t) => {
     match(errors.join(), /^OperationError: say failed \(invalid\)/)
   })
 
-  await t.test('a call after the turn is reported and does not end the process', async () => {
-    const kept = deferred<Context<{ count: number }>>()
-    const user = await start('late', (ctx) => {
-      kept.resolve(ctx)
-      return 'done'
-    })
-    await user.hears('done')
-    const ctx = await kept.promise
-    void ctx.say('too late')
-    await rejects(ctx.say('too late'), /already returned/)
-    match(errors.join(), /already returned.*already returned/)
-  })
-
   await t.test('a call inside a recorded call does not deadlock', async () => {
     const user = await start('nested', (ctx) =>
       ctx.once('outer', async () => {
@@ -216,6 +203,8 @@ test('turns', async (t) => {
     const user = await start('lost', async (ctx) => {
       if (rejections > 0) return 'again'
       ctx.signal.addEventListener('abort', () => lost.resolve(ctx.signal.reason))
+      // Nothing awaits this task, so a rejection would end the process.
+      void lost.promise.then(async () => await ctx.say('detached'))
       started.resolve()
       await lost.promise
       while (true) await ctx.say('stale').catch(() => (rejections += 1))

@@ -3,12 +3,22 @@
 import { createHash } from 'node:crypto'
 import process from 'node:process'
 
+import { Call } from './call.js'
 import { type Content, encodeContent, type Message } from './content.js'
 import { Context, type ConversationRef, type Exchange } from './context.js'
 import { Conversation } from './conversation.js'
-import { milliseconds, NoAnswerError, NoRetryError } from './errors.js'
-import { isObject, stringify, toJson } from './json.js'
-import { errorReply, failureReply, type Reply, requestFault, type TurnRequest } from './request.js'
+import { ConversationEndedError, milliseconds, NoAnswerError, NoRetryError } from './errors.js'
+import { type ErrorClass, Failures } from './failure.js'
+import { isObject, parse, stringify, toJson } from './json.js'
+import { Recorder } from './recorded.js'
+import {
+  type Envelope,
+  errorReply,
+  failureReply,
+  type Reply,
+  requestFault,
+  type TurnRequest,
+} from './request.js'
 import { kindOf, MESSAGE_KINDS, type MessageKind, normalize, parseCommand } from './routes.js'
 import {
   Endpoint,
@@ -18,7 +28,8 @@ import {
   type Service,
 } from './server.js'
 import { parseSecret } from './signature.js'
-import { parse, Turn } from './turn.js'
+import { Turn } from './turn.js'
+import { Warnings } from './warnings.js'
 
 export interface BotOptions {
   /** The secret with which nodes sign requests. Defaults to `BOTMESH_HANDLER_SECRET`. */
@@ -27,6 +38,12 @@ export interface BotOptions {
   keepHistory?: number
   /** The text that the user receives if every attempt fails. */
   failureMessage?: string
+  /** The text that the user receives while a conversation is held. */
+  heldMessage?: string
+  /** The option `errors` for every recorded call. */
+  errors?: readonly ErrorClass[]
+  /** The option `definite` for every recorded call. */
+  definiteErrors?: readonly ErrorClass[]
   /** The time limit of a handler, or of one run of a conversation. Defaults to one minute. */
   timeoutMs?: number
   /**
@@ -53,6 +70,8 @@ export interface ConversationOptions {
   timeoutMessage?: string
   /** The reply to a message that arrives during `sleep` or `waitFor`. */
   busyMessage?: string
+  /** Makes the open wait throw `ConversationEndedError` after a cancel word or `timeoutMs`. */
+  cleanup?: boolean
 }
 
 export interface ListenOptions {
@@ -86,9 +105,11 @@ export class Bot<S extends object = Record<string, unknown>> {
   readonly #exactTexts: string[] = []
   readonly #conversations = new Map<
     string,
-    { run: (c: Conversation<S, never>) => Handled; settings: object }
+    { run: (c: Conversation<S, never>) => Handled; settings: object; cleanup: boolean }
   >()
   readonly #settings: object
+  readonly #failures: Failures
+  readonly #warnings = new Warnings()
   readonly #key: Uint8Array | undefined
   readonly #mounted: Endpoint
   readonly #service: Service
@@ -102,6 +123,9 @@ export class Bot<S extends object = Record<string, unknown>> {
       secret,
       keepHistory,
       failureMessage,
+      heldMessage,
+      errors,
+      definiteErrors,
       timeoutMs,
       gatherMs,
       stopOn,
@@ -114,9 +138,11 @@ export class Bot<S extends object = Record<string, unknown>> {
     const given = secret ?? (process.env['BOTMESH_HANDLER_SECRET'] || undefined)
     this.#key = given === undefined ? undefined : parseSecret(given)
     this.#onError = onError ?? printError
+    this.#failures = new Failures(errors, definiteErrors)
     this.#settings = {
       keep_history: keepHistory,
       failure_message: failureMessage,
+      held_message: heldMessage,
       timeout_ms: milliseconds(timeoutMs, 'timeoutMs'),
       gather_ms: milliseconds(gatherMs, 'gatherMs'),
       stop_on: stopOn,
@@ -125,7 +151,7 @@ export class Bot<S extends object = Record<string, unknown>> {
     }
     this.#service = {
       manifest: () => this.#manifest(),
-      turn: (body, onClosed, traceparent) => this.#turn(body, onClosed, traceparent),
+      turn: (body, onClosed, envelope) => this.#turn(body, onClosed, envelope),
       report: (error) => this.#report(error, undefined),
     }
     this.#mounted = new Endpoint(this.#service, this.#key)
@@ -209,7 +235,7 @@ export class Bot<S extends object = Record<string, unknown>> {
     run: (c: Conversation<S, I>) => Handled,
     options: ConversationOptions = {},
   ): ConversationRef<I> {
-    const { cancelOn, timeoutMs, timeoutMessage, busyMessage, ...unknown } = options
+    const { cancelOn, timeoutMs, timeoutMessage, busyMessage, cleanup, ...unknown } = options
     rejectUnknown(unknown, 'conversation')
     if (name === '' || this.#conversations.has(name)) {
       throw new TypeError(`the conversation name "${name}" is empty or in use: choose another`)
@@ -220,7 +246,8 @@ export class Bot<S extends object = Record<string, unknown>> {
       timeout_message: timeoutMessage,
       busy_message: busyMessage,
     }
-    this.#conversations.set(name, { run, settings })
+    if (cleanup === undefined && (cancelOn || timeoutMs)) this.#warnings.checkCleanup(name, run)
+    this.#conversations.set(name, { run, settings, cleanup: cleanup === true })
     this.#cachedManifest = undefined
     return { name }
   }
@@ -296,17 +323,30 @@ export class Bot<S extends object = Record<string, unknown>> {
   async #turn(
     body: Uint8Array,
     onClosed: (listener: () => void) => void,
-    traceparent: string | undefined,
+    envelope: Envelope,
   ): Promise<Reply> {
     const parsed = parse(body)
     const fault = requestFault(parsed)
     if (fault !== undefined) return errorReply(400, `invalid turn request: ${fault}`)
-    const request = { ...parsed as TurnRequest, traceparent }
+    const request = { ...parsed as TurnRequest, ...envelope }
     const report = (error: unknown): void => this.#report(error, request.chat)
-    const turn = new Turn(request.turn.url, request.turn.token, report)
+    const name = request.conversation?.name
+    if (name !== undefined && !this.#conversations.has(name)) {
+      const message = `unknown conversation "${name}": keep it registered while chats are in it`
+      report(new Error(message))
+      return { status: 500, body: stringify({ error: { code: 'unknown_conversation', message } }) }
+    }
+    const turn = new Turn(request, report)
     onClosed(() => turn.lose('the node closed the connection: it stopped, or the turn timed out'))
     try {
-      const result = await this.#handle({ turn, request, conversations: this.#conversations })
+      const result = await this.#handle({
+        turn,
+        request,
+        conversations: this.#conversations,
+        recorder: new Recorder(turn, this.#failures, this.#warnings),
+        warnings: this.#warnings,
+        hasHandoff: this.#withPerson !== undefined,
+      })
       return { status: 200, body: stringify(result) }
     } catch (error) {
       report(error)
@@ -320,20 +360,22 @@ export class Bot<S extends object = Record<string, unknown>> {
       throw new NoRetryError("the chat's state is not a JSON object: another handler stored it")
     }
     const before = JSON.stringify(state ?? {})
-    const ctx = conversation
-      ? new Conversation<S, never>(exchange, conversation)
+    const registered = conversation && this.#conversations.get(conversation.name)
+    const ctx = registered
+      ? new Conversation<S, never>(exchange, conversation, registered.cleanup)
       : new Context<S>(exchange)
     const said = await turn.run(() => {
-      if (conversation) return this.#converse(conversation.name, ctx as Conversation<S, never>)
-      return isWithPerson ? this.#withPerson?.(ctx) : this.#route(ctx)
+      if (registered) return converse(exchange, () => registered.run(ctx as Conversation<S, never>))
+      return this.#reply(isWithPerson ? this.#withPerson?.(ctx) : this.#route(ctx))
     })
-    if (turn.isSuspended) return {}
+    if (turn.ending === 'suspended') return { wait: turn.wait }
     const after = toJson(ctx.state, 'the state')
     if (!isObject(after)) throw new NoRetryError('the state must be an object: to clear it, use {}')
     return {
       say: said === undefined || said === null ? undefined : [encodeContent(said as Content)],
       state: JSON.stringify(after) === before ? undefined : after,
       enter: exchange.enter,
+      replayed: turn.transcript.replayed,
     }
   }
 
@@ -345,18 +387,16 @@ export class Bot<S extends object = Record<string, unknown>> {
     return this.#fallback?.(ctx)
   }
 
-  async #converse(name: string, c: Conversation<S, never>): Promise<Content | void> {
-    const conversation = this.#conversations.get(name)
-    if (conversation === undefined) {
-      // It is retried, because another instance of the handler may have the conversation.
-      throw new Error(`unknown conversation "${name}": keep it registered while chats are in it`)
+  /** Warns about `ctx => ctx.once(..)`, which sends the call's result to the user. */
+  async #reply(handled: Handled): Promise<Content | void> {
+    const said = await handled
+    if (handled instanceof Call && handled.recordedAs !== undefined && (said ?? null) !== null) {
+      this.#warnings.warn(
+        `a handler returns the call "${handled.recordedAs}", so the user receives its result: ` +
+          'await the call, and return the result only if it is the reply',
+      )
     }
-    try {
-      return await conversation.run(c)
-    } catch (error) {
-      // A retry would replay the same outcome.
-      if (!(error instanceof NoAnswerError)) throw error
-    }
+    return said
   }
 
   #report(error: unknown, chat: string | undefined): void {
@@ -365,6 +405,17 @@ export class Bot<S extends object = Record<string, unknown>> {
       printError(error, chat)
       console.error('botmesh: onError failed:', failure)
     })
+  }
+}
+
+async function converse(exchange: Exchange, run: () => Handled): Promise<Content | void> {
+  try {
+    return await run()
+  } catch (error) {
+    // A retry would replay the same outcome.
+    if (!(error instanceof NoAnswerError || error instanceof ConversationEndedError)) throw error
+    if (error instanceof ConversationEndedError) delete exchange.enter
+    exchange.turn.excuseQuestions()
   }
 }
 

@@ -5,7 +5,12 @@ import { Buffer } from 'node:buffer'
 export type MediaKind = 'photo' | 'video' | 'audio' | 'voice' | 'document' | 'sticker'
 
 /** A reply button or a link. A string is both the title and the id. */
-export type Button = string | { id?: string; title: string } | { title: string; url: string }
+export type Button = string | {
+  id?: string
+  title: string
+  /** Only the first tap on this button reaches the bot. */
+  singleUse?: boolean
+} | { title: string; url: string }
 
 /** A list entry. A string is both the title and the id. */
 export type Row = string | { id?: string; title: string; description?: string }
@@ -101,6 +106,18 @@ export interface HistoryEntry {
 
 /** Returns the content as the protocol expects it. The node validates it. */
 export function encodeContent(content: Content): Content {
+  const buttons = (content as RichContent | null | undefined)?.buttons
+  if (!Array.isArray(buttons)) return encodeMedia(content)
+  return encodeMedia({ ...content as RichContent, buttons: buttons.map(encodeButton) })
+}
+
+function encodeButton(button: Button): Button {
+  if (typeof button !== 'object' || button === null || !('singleUse' in button)) return button
+  const { singleUse, ...rest } = button
+  return { ...rest, ...(singleUse && { single_use: true }) }
+}
+
+function encodeMedia(content: Content): Content {
   // JavaScript callers can pass anything, and the node's error for that is the clearer one.
   const given = (content as RichContent | null | undefined)?.media
   if (typeof content === 'string' || !(given instanceof Object && 'bytes' in given)) return content

@@ -1,19 +1,15 @@
 /** What a handler can read and do during a turn. */
 
 import { type Content, encodeContent, type HistoryEntry, type Message } from './content.js'
-import { describe, milliseconds, NoRetryError } from './errors.js'
-import { type AsJson, sortKeys, toJson } from './json.js'
+import { milliseconds, NoRetryError } from './errors.js'
+import { type AsJson, toJson } from './json.js'
+import type { OnceOptions, Recorder } from './recorded.js'
 import type { TurnRequest } from './request.js'
 import { parseCommand } from './routes.js'
-import {
-  type CallInfo,
-  encodeAbout,
-  type Source,
-  stream,
-  type Streamed,
-  type StreamOptions,
-} from './stream.js'
+import { type CallInfo, type Source, stream, type Streamed, type StreamOptions } from './stream.js'
+import type { Fields } from './transcript.js'
 import type { Turn } from './turn.js'
+import type { Warnings } from './warnings.js'
 
 /** The number of conflicts after which `Shared.update` fails the attempt. */
 const UPDATE_ATTEMPTS_MAX = 100
@@ -24,11 +20,6 @@ declare const INPUT: unique symbol
 export interface ConversationRef<I = void> {
   readonly name: string
   readonly [INPUT]?: (input: I) => void
-}
-
-export interface OnceOptions {
-  /** The call's input. The call fails if a later run passes a different one. */
-  about?: unknown
 }
 
 /** A JSON value that all chats share. */
@@ -46,11 +37,10 @@ export interface Exchange {
   readonly turn: Turn
   readonly request: TurnRequest
   readonly conversations: { has(name: string): boolean }
+  readonly recorder: Recorder
+  readonly warnings: Warnings
+  readonly hasHandoff: boolean
   enter?: { name: string; input: unknown }
-}
-
-type Begun = { status: 'run'; key: string } | { status: 'recorded'; value?: unknown } | {
-  status: 'unknown'
 }
 
 /**
@@ -73,6 +63,8 @@ export class Context<S extends object = Record<string, unknown>> {
   readonly message: Message
   /** The texts of the messages, joined with line breaks. */
   readonly text: string
+  /** The chat's open conversation, if a route runs while it waits. `enter` cannot start another. */
+  readonly waiting: { readonly name: string; readonly id: string } | undefined
   /** The chat's state, `{}` at first. Changes are committed when the handler returns. */
   state: Partial<S>
   readonly #exchange: Exchange
@@ -86,6 +78,7 @@ export class Context<S extends object = Record<string, unknown>> {
     this.chat = request.chat
     this.attempt = request.attempt
     this.traceparent = request.traceparent
+    this.waiting = request.waiting
     this.messages = request.messages
     this.message = request.messages.at(-1) as Message
     this.text = request.messages.map(({ text }) => text).filter((text) => text !== '').join('\n')
@@ -114,7 +107,10 @@ export class Context<S extends object = Record<string, unknown>> {
 
   /** Shows the typing indicator until the next reply or the end of the turn. */
   typing(): Promise<void> {
-    return this.#turn.call(async () => void await this.#turn.send('typing'), false)
+    return this.#turn.call(async () => void await this.#turn.send('typing'), {
+      isUnordered: true,
+      isVoid: true,
+    })
   }
 
   /** Reacts to the message with an emoji. It is not available in a conversation. */
@@ -124,6 +120,11 @@ export class Context<S extends object = Record<string, unknown>> {
 
   /** Hands the chat to a person. Its messages then go to `Bot.onHandoff`. */
   handToPerson(): Promise<void> {
+    if (!this.#exchange.hasHandoff) {
+      this.#exchange.warnings.warn(
+        "after handToPerson, no route receives the chat's messages: add one with bot.onHandoff",
+      )
+    }
     return this.#do('hand_to_person', () => ({}))
   }
 
@@ -137,6 +138,7 @@ export class Context<S extends object = Record<string, unknown>> {
   enter<I>(conversation: ConversationRef<I>, input: I): void
   enter(name: string, input?: unknown): void
   enter(conversation: string | { name: string }, input?: unknown): void {
+    if (this.#turn.reportIfLate()) return
     const name = typeof conversation === 'string' ? conversation : conversation.name
     const entered = this.#exchange.enter?.name
     if (!this.#exchange.conversations.has(name)) {
@@ -157,7 +159,7 @@ export class Context<S extends object = Record<string, unknown>> {
     work: (call: CallInfo) => T | PromiseLike<T>,
     options: OnceOptions = {},
   ): Promise<AsJson<T>> {
-    return this.#record(name, work, options, false) as Promise<AsJson<T>>
+    return this.#exchange.recorder.once(name, work, options, false) as Promise<AsJson<T>>
   }
 
   /**
@@ -169,7 +171,7 @@ export class Context<S extends object = Record<string, unknown>> {
     work: (call: CallInfo) => T | PromiseLike<T>,
     options: OnceOptions = {},
   ): Promise<AsJson<T> | undefined> {
-    return this.#record(name, work, options, true) as Promise<AsJson<T> | undefined>
+    return this.#exchange.recorder.once(name, work, options, true) as Promise<AsJson<T> | undefined>
   }
 
   /** Shows an answer while `source` produces it, and records the text like `once`. */
@@ -178,12 +180,14 @@ export class Context<S extends object = Record<string, unknown>> {
     source: Source,
     options: StreamOptions<D> = {},
   ): Promise<Streamed<D>> {
+    const known = ['plain', 'about', 'idleTimeoutMs', 'timeoutMs', 'data']
+    this.#exchange.warnings.checkOptions('stream', options, known)
     return this.#turn.call(() => stream(this.#turn, name, source, options))
   }
 
-  /** Returns whether the user has stopped this turn. In a conversation, use `Streamed.stopped`. */
+  /** Returns whether the user has stopped this turn or, in a conversation, one of its streams. */
   isStopped(): Promise<boolean> {
-    return this.#turn.call(() => this.#turn.send<boolean>('is_stopped'), false)
+    return this.#turn.call(() => this.#turn.send<boolean>('is_stopped'), { isUnordered: true })
   }
 
   /** Returns the chat's earlier messages, oldest first. It requires the option `keepHistory`. */
@@ -219,18 +223,23 @@ export class Context<S extends object = Record<string, unknown>> {
     return this.#do('cancel_reminder', () => ({ key }))
   }
 
-  /** Sends a value to the `waitFor` of a chat's conversation. `key` is an idempotency key. */
+  /**
+   * Sends a value to a chat's conversation. `key` is an idempotency key. With `conversation`, only
+   * the conversation that has this `conversationId` can receive the value.
+   */
   sendSignal(
     chat: string,
     name: string,
     value: unknown,
-    options: { key?: string } = {},
+    options: { key?: string; conversation?: string } = {},
   ): Promise<void> {
+    this.#exchange.warnings.checkOptions('sendSignal', options, ['key', 'conversation'])
     return this.#do('signal', () => ({
       chat,
       name,
       value: toJson(value, `the signal "${name}"`),
       key: options.key,
+      conversation: options.conversation,
     }))
   }
 
@@ -238,21 +247,31 @@ export class Context<S extends object = Record<string, unknown>> {
   shared<T = unknown>(name: string): Shared<T> {
     const turn = this.#turn
     const encode = (value: unknown): unknown => toJson(value, `the shared value "${name}"`)
-    const get = async (): Promise<T | undefined> =>
-      (await turn.send<T | null>('shared_get', { name })) ?? undefined
-    const swap = (expected: unknown, value: unknown): Promise<boolean> =>
-      turn.send('shared_swap', { name, expected: encode(expected), value: encode(value) })
+    const get = async (mode: Fields = {}): Promise<T | undefined> =>
+      (await turn.send<T | null>('shared_get', { name, ...mode })) ?? undefined
+    const swap = (expected: unknown, value: unknown, mode: Fields = {}): Promise<boolean> =>
+      turn.send('shared_swap', { name, expected: encode(expected), value: encode(value), ...mode })
+    const queued = turn.hasMinor1 ? { update: true } : undefined
     return {
-      get: () => turn.call(get),
+      get: () => turn.call(() => get()),
       swap: (expected, value) => turn.call(() => swap(expected, value)),
       update: (change) =>
         turn.call(async () => {
           for (let attempt = 0; attempt < UPDATE_ATTEMPTS_MAX; attempt += 1) {
-            const current = await get()
+            const current = await get(queued)
             // `change` may modify its argument.
             const expected = encode(current)
-            const value = change(current)
-            if (await swap(expected, value)) return value
+            let value: T, encoded: unknown
+            try {
+              value = change(current)
+              encoded = encode(value)
+            } catch (error) {
+              // A queued read is tentative, so the error counts only if the node confirms the value.
+              const abort = { name, expected, ...queued, abort: true }
+              if (!queued || await turn.send<boolean>('shared_swap', abort)) throw error
+              continue
+            }
+            if (await swap(expected, encoded, queued)) return value
           }
           throw new Error(`other chats changed "${name}" ${UPDATE_ATTEMPTS_MAX} times in a row`)
         }),
@@ -265,36 +284,7 @@ export class Context<S extends object = Record<string, unknown>> {
     return this.#turn.call(() => this.#turn.download(id, options.bytesMax))
   }
 
-  #do(op: string, fields: () => object): Promise<void> {
-    return this.#turn.call(async () => void await this.#turn.send(op, fields()))
-  }
-
-  #record(
-    name: string,
-    work: (call: CallInfo) => unknown,
-    options: OnceOptions,
-    isAtMostOnce: boolean,
-  ): Promise<unknown> {
-    const turn = this.#turn
-    return turn.call(async () => {
-      const about = encodeAbout(options.about)
-      const begun = await turn.send<Begun>('once_begin', {
-        name,
-        about,
-        at_most_once: isAtMostOnce,
-      })
-      if (begun.status === 'unknown') return undefined
-      if (begun.status === 'recorded') return begun.value ?? null
-      let value: unknown
-      try {
-        const result = await turn.callback(() => work({ key: begun.key, signal: turn.signal }))
-        value = sortKeys(toJson(result, `the result of "${name}"`, true))
-      } catch (error) {
-        await turn.send('once_end', { error: describe(error) })
-        throw error
-      }
-      await turn.send('once_end', { value })
-      return value
-    })
+  #do(op: string, fields: () => Fields): Promise<void> {
+    return this.#turn.call(async () => void await this.#turn.send(op, fields()), { isVoid: true })
   }
 }

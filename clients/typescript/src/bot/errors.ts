@@ -7,6 +7,11 @@ export class NoRetryError extends BotmeshError {
   override name = 'NoRetryError'
 }
 
+/** The code no longer fits a conversation's records, so the node holds the conversation. */
+export class MismatchError extends NoRetryError {
+  override name = 'MismatchError'
+}
+
 /** Throw this to delay the next attempt, for example after a model's rate limit response. */
 export class RetryAfterError extends BotmeshError {
   override name = 'RetryAfterError'
@@ -27,8 +32,35 @@ export class NoAnswerError extends BotmeshError {
   }
 }
 
-/** The node rejected an operation (`invalid`) or could not perform it (`failed`). */
+/** Throw this from a question's `parse` to send the message to the user and ask again. */
+export class InvalidAnswerError extends BotmeshError {
+  override name = 'InvalidAnswerError'
+}
+
+/**
+ * A conversation with the option `cleanup` was canceled or has timed out. It can still reply and
+ * make calls, but every further wait throws this error.
+ */
+export class ConversationEndedError extends BotmeshError {
+  override name = 'ConversationEndedError'
+  constructor(readonly reason: 'canceled' | 'timed_out') {
+    super(`the conversation ${reason === 'canceled' ? 'was canceled' : 'has timed out'}`)
+  }
+}
+
+/** The errors of recorded calls, each with whether another attempt runs the call again. */
+const callErrors = new WeakMap<object, boolean>()
+
+/**
+ * The node rejected an operation (`invalid`) or could not perform it (`failed`). The error of a
+ * recorded call matches both this class and its own.
+ */
 export class OperationError extends BotmeshError {
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    return Object.prototype.isPrototypeOf.call(this.prototype, value as object) ||
+      (this === OperationError && callErrors.has(value as object))
+  }
+
   override name = 'OperationError'
   constructor(
     readonly operation: string,
@@ -40,6 +72,33 @@ export class OperationError extends BotmeshError {
   ) {
     super(`${operation} failed (${code}): ${message}`)
   }
+}
+
+/** A limit on answers or calls is reached. To continue, start a new conversation with `enter`. */
+export class TooLongError extends OperationError {
+  override name = 'TooLongError'
+  constructor(operation: string, message: string) {
+    super(operation, 'failed', message, undefined, false)
+  }
+}
+
+/** Makes the error of a recorded call match `OperationError`, and adds the fields that it lacks. */
+export function asOperationError(error: unknown, isRetryable: boolean): unknown {
+  if (!(error instanceof Error) || error instanceof OperationError) return error
+  callErrors.set(error, isRetryable)
+  for (
+    const [key, value] of Object.entries({ operation: 'once_begin', code: 'failed', isRetryable })
+  ) {
+    if (key in error) continue
+    Reflect.defineProperty(error, key, { value, writable: true, configurable: true })
+  }
+  return error
+}
+
+/** Returns whether another attempt would be of no use. */
+export function isFinal(error: Error): boolean {
+  if (error instanceof OperationError && !(callErrors.get(error) ?? error.isRetryable)) return true
+  return error instanceof NoRetryError
 }
 
 /** The turn is over, so its context can no longer act. Catching this error does not revive it. */

@@ -16,10 +16,27 @@ export type AsJson<T> = unknown extends T ? unknown
  * for callers whose result type says that it becomes a string.
  */
 export function toJson(value: unknown, what: string, allowDates = false): unknown {
+  const paths = new Map<unknown, string>()
+  const pathOf = (parent: unknown, key: string): string => {
+    const path = paths.get(parent) ?? ''
+    return Array.isArray(parent) ? `${path}[${key}]` : path === '' ? key : `${path}.${key}`
+  }
   const check = function (this: Record<string, unknown>, key: string, item: unknown): unknown {
     const type = !allowDates && this[key] instanceof Date ? 'Date' : unsupportedType(item)
-    if (type === undefined) return item
-    throw new TypeError(key === '' ? `it is a ${type}` : `"${key}" is a ${type}`)
+    if (type !== undefined) {
+      throw new TypeError(`${paths.size === 0 ? 'it' : `"${pathOf(this, key)}"`} is a ${type}`)
+    }
+    if (/\p{Surrogate}/u.test(key)) {
+      const isSame = (other: string): boolean =>
+        other !== key && stringify(other) === stringify(key)
+      if (Object.keys(this).some(isSame)) {
+        throw new TypeError(
+          `the key "${pathOf(this, key)}" is invalid Unicode and collides with another`,
+        )
+      }
+    }
+    if (typeof item === 'object' && item !== null) paths.set(item, pathOf(this, key))
+    return item
   }
   try {
     return JSON.parse(stringify(value ?? null, check))
@@ -58,6 +75,15 @@ function unsupportedType(item: unknown): string | undefined {
   // Map, Set, Promise, Uint8Array and other built-in classes have their own tags.
   const tag = Object.prototype.toString.call(item).slice('[object '.length, -1)
   return tag === 'Object' ? undefined : tag
+}
+
+/** Returns the JSON value of a body, or `undefined` if the body is not JSON. */
+export function parse(body: Uint8Array): unknown {
+  try {
+    return JSON.parse(new TextDecoder().decode(body))
+  } catch {
+    return undefined
+  }
 }
 
 export function isObject(value: unknown): value is Record<string, unknown> {

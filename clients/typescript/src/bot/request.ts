@@ -1,23 +1,39 @@
 /** The request that a node sends for a turn, and the responses to it. */
 
 import type { Message } from './content.js'
-import { describe, NoRetryError, OperationError, RetryAfterError } from './errors.js'
+import { describe, isFinal, MismatchError, RetryAfterError } from './errors.js'
 import { isObject, stringify } from './json.js'
 
 const VERSION = 1
 /** How many causes of an error are searched for a retry instruction. */
 const CAUSES_MAX = 8
 
-export interface TurnRequest {
+export interface ConversationRequest {
+  readonly name: string
+  readonly input: unknown
+  readonly id: string
+  readonly caught_up?: boolean
+  readonly deploy_check?: boolean
+}
+
+/** The facts about a request that are not in its body. */
+export interface Envelope {
+  readonly traceparent: string | undefined
+  /** Whether a middleware has read the body, so that its size limit applies. */
+  readonly isBehindParser: boolean
+}
+
+export interface TurnRequest extends Envelope {
+  readonly minor?: number
   readonly id: string
   readonly attempt: number
   readonly chat: string
   readonly messages: readonly Message[]
   readonly state?: unknown
   readonly with_person?: boolean
-  readonly conversation?: { name: string; input: unknown; id: string } | null
-  /** From the header of that name. */
-  readonly traceparent?: string | undefined
+  readonly conversation?: ConversationRequest | null
+  readonly waiting?: { name: string; id: string }
+  readonly transcript?: readonly (readonly [tag: string, body: unknown])[]
   readonly turn: { url: string; token: string }
 }
 
@@ -59,8 +75,9 @@ export function failureReply(error: unknown): Reply {
   const message = describe(error)
   let cause = error
   for (let depth = 0; depth < CAUSES_MAX && cause instanceof Error; depth += 1) {
-    if (cause instanceof NoRetryError || (cause instanceof OperationError && !cause.isRetryable)) {
-      return { status: 500, body: stringify({ error: { message, retry: false } }) }
+    if (isFinal(cause)) {
+      const code = cause instanceof MismatchError ? 'mismatch' : undefined
+      return { status: 500, body: stringify({ error: { code, message, retry: false } }) }
     }
     if (cause instanceof RetryAfterError) {
       return errorReply(429, message, { 'retry-after': String(Math.ceil(cause.delayMs / 1000)) })

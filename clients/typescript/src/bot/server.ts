@@ -4,7 +4,7 @@ import { Buffer } from 'node:buffer'
 import { createServer } from 'node:http'
 
 import { describe } from './errors.js'
-import { errorReply, type Reply } from './request.js'
+import { type Envelope, errorReply, type Reply } from './request.js'
 import { signatureFault } from './signature.js'
 
 const BODY_BYTES_MAX = 32 << 20
@@ -47,13 +47,14 @@ export interface Service {
   turn(
     body: Uint8Array,
     onClosed: (listener: () => void) => void,
-    traceparent: string | undefined,
+    envelope: Envelope,
   ): Promise<Reply>
   report(error: unknown): void
 }
 
 interface Incoming {
   method: string | undefined
+  isBehindParser?: boolean
   header(name: string): string | undefined
   body(): Promise<Uint8Array | 'too_large' | 'consumed'>
   onClosed(listener: () => void): void
@@ -81,6 +82,7 @@ export class Endpoint {
     this.#respond({
       method: request.method,
       header: (name) => request.headers[name]?.toString(),
+      isBehindParser: request.readableEnded,
       body: () => readNodeBody(request),
       onClosed: (listener) => void closed.then(listener),
       written: closed,
@@ -169,7 +171,10 @@ export class Endpoint {
     if (request.method === 'GET') return { status: 200, body: this.service.manifest().body }
     // Only after the body was read, because the node treats a reset connection as a crash.
     if (this.#isDraining) return errorReply(503, 'the handler is shutting down')
-    const turn = this.service.turn(body, request.onClosed, request.header('traceparent'))
+    const turn = this.service.turn(body, request.onClosed, {
+      traceparent: request.header('traceparent'),
+      isBehindParser: request.isBehindParser === true,
+    })
     this.#track(request.written ?? turn)
     return turn
   }

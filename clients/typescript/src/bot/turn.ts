@@ -1,137 +1,111 @@
-/**
- * One request from a node, and the operations that the handler sends back during it.
- *
- * The node accepts one operation at a time, so calls run in the order in which they were made, even
- * if the handler does not await them. When a conversation has to wait, the node answers `suspended`.
- * The call's promise then never settles, and the response is sent without waiting for the function.
- * An exception would not do, because any `catch` could swallow it.
- */
+/** Runs a handler and its calls, in the order in which they were made, awaited or not. */
 
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 
-import { describe, NoRetryError, OperationError, TurnEndedError } from './errors.js'
-import { isObject, stringify } from './json.js'
+import { Call, never, Queue } from './call.js'
+import { NoRetryError, TurnEndedError } from './errors.js'
+import { Link } from './link.js'
+import type { TurnRequest } from './request.js'
+import { botmeshRoot, type Origin, origin } from './stack.js'
 
 /** The number of unfinished calls that a turn can have. */
 const PENDING_MAX = 1000
-/** After this many rejections, calls on an ended turn hang, so that a retry loop cannot spin. */
+/** After this many calls on an ended turn, further ones hang, so that a loop cannot spin. */
 const LATE_CALLS_MAX = 16
-const UNREACHABLE = 'the node has stopped, or its handler_turn_url is not reachable from here'
+const LATE = 'the handler has already returned: await this call inside the handler'
+const RACE = 'Promise.race and Promise.any cannot interrupt a question, sleep or waitFor: use ' +
+  'the option timeoutMs for a timer, and the option orSignal of a question for a signal'
 
-/** Runs tasks one after another. */
-class Queue {
-  #tail: Promise<unknown> = Promise.resolve()
-
-  add<T>(task: () => Promise<T>): Promise<T> {
-    const result = this.#tail.then(task)
-    this.#tail = result.catch(() => undefined)
-    return result
-  }
+export interface CallOptions {
+  /** Starts the call without waiting for earlier ones. */
+  isUnordered?: boolean
+  /** The call has no result, so the caller can continue even if the call is late. */
+  isVoid?: boolean
+  /** The call can suspend the conversation. */
+  isWait?: boolean
+  /** The text of a question. The handler has to await such a call. */
+  question?: string
+  /** Receives the call's origin before its work starts. */
+  onOrigin?: ((origin: Origin) => void) | undefined
 }
 
-/** A promise that knows whether the handler has awaited it. */
-class Call<T> extends Promise<T> {
-  isAwaited = false
+/** `stepAside` lets the later calls run for that time. */
+type Work<T> = (stepAside: (ms: number) => Promise<void>) => Promise<T>
 
-  static override get [Symbol.species](): PromiseConstructor {
-    return Promise
-  }
-
-  override then<A = T, B = never>(
-    onFulfilled?: ((value: T) => A | PromiseLike<A>) | null,
-    onRejected?: ((reason: unknown) => B | PromiseLike<B>) | null,
-  ): Promise<A | B> {
-    this.isAwaited = true
-    return super.then(onFulfilled, onRejected)
-  }
+interface Task {
+  readonly call: Call<unknown>
+  readonly options: CallOptions
 }
 
 /** The callback of `once`, `stream` or a question that the current code runs in. */
 const callbacks = new AsyncLocalStorage<{ turn: Turn; calls: Queue | undefined }>()
 
-export class Turn {
-  readonly #abort = new AbortController()
+export class Turn extends Link {
   readonly #calls = new Queue()
-  readonly #requests = new Queue()
-  readonly #pending = new Set<Promise<void>>()
+  readonly #pending = new Set<Task>()
+  /** The questions that have started without being awaited. */
+  readonly #unawaited: Task[] = []
+  /** The lanes in which the handler is known to await a wait. */
+  readonly #waitingLanes = new Set<string>()
   #failures: { call: Call<unknown>; error: unknown }[] = []
-  #ending: TurnEndedError | 'suspended' | 'finished' | undefined
-  #onEnd = (): void => undefined
   #lateCalls = 0
+  #hasReturned = false
+  #mayLeaveQuestions = false
 
-  constructor(
-    private readonly url: string,
-    private readonly token: string,
-    private readonly report: (error: unknown) => void,
-  ) {}
-
-  /** Aborts when the turn is lost. */
-  get signal(): AbortSignal {
-    return this.#abort.signal
+  constructor(request: TurnRequest, private readonly report: (error: unknown) => void) {
+    super(request)
   }
 
-  /** Whether the node has ended the turn, so that it ignores the response. */
-  get isSuspended(): boolean {
-    return this.#ending === 'suspended'
+  get isIdle(): boolean {
+    return this.#pending.size === 0
   }
 
   /** Runs the handler until it and all its calls have finished, or until the turn ends. */
   async run<T>(handler: () => T | PromiseLike<T>): Promise<T | undefined> {
-    const outcome: { value?: T; errors: unknown[] } = { errors: [] }
+    const outcome: { value?: T; error?: unknown } = {}
     await new Promise<void>((resolve) => {
-      this.#onEnd = resolve
-      if (this.#ending !== undefined) return resolve()
-      void (async () => {
-        try {
-          outcome.value = await handler()
-        } catch (error) {
-          outcome.errors.push(error)
-        }
-        while (this.#pending.size > 0) await Promise.all(this.#pending)
-        resolve()
-      })()
+      this.onEnd = resolve
+      if (this.ending !== undefined) return resolve()
+      void botmeshRoot(handler).then((value) => void (outcome.value = value), (error) => {
+        outcome.error = error
+        this.excuseQuestions()
+      }).then(() => {
+        this.#hasReturned = true
+        this.#finishIfIdle()
+      })
     })
-    this.#ending ??= 'finished'
-    if (this.#ending instanceof TurnEndedError) throw this.#ending
-    if (outcome.errors.length > 0) throw outcome.errors[0]
+    if (this.ending instanceof Error) throw this.ending
+    if ('error' in outcome) throw outcome.error
     const unnoticed = this.#failures.find(({ call }) => !call.isAwaited)
-    if (unnoticed !== undefined && !this.isSuspended) throw unnoticed.error
+    if (unnoticed !== undefined && this.ending === 'finished') throw unnoticed.error
     return outcome.value
   }
 
-  /** Ends the turn as failed, whatever the handler does afterward. */
-  lose(why: string): void {
-    if (this.#ending !== undefined) return
-    this.#ending = new TurnEndedError(why)
-    this.#abort.abort(this.#ending)
-    this.#onEnd()
+  /** Records that an error has prevented the handler from awaiting its remaining questions. */
+  excuseQuestions(): void {
+    this.#mayLeaveQuestions = true
   }
 
-  /**
-   * Runs a call of the handler after its earlier calls, or at once if `isOrdered` is false. If the
-   * call fails and the handler never awaits it, the turn fails.
-   */
-  call<T>(work: () => Promise<T>, isOrdered = true): Promise<T> {
-    if (this.#ending === 'finished') {
-      const late = this.#afterEnd()
-      // No turn is left to fail, and an unhandled rejection would end the turns of other chats.
-      late.catch(this.report)
-      return late
+  /** Returns whether the handler has finished, and reports the caller as late if so. */
+  reportIfLate(): boolean {
+    if (this.ending !== 'finished') return false
+    if (++this.#lateCalls <= LATE_CALLS_MAX) this.report(new TurnEndedError(LATE))
+    return true
+  }
+
+  /** Runs a call after the earlier ones. If it fails and is never awaited, the turn fails. */
+  call<T>(work: Work<T>, options: CallOptions = {}): Call<T> {
+    let resolve!: (value: T) => void, reject!: (error: unknown) => void
+    const call = new Call<T>((...settlers) => ([resolve, reject] = settlers))
+    if (this.reportIfLate()) {
+      // An unhandled rejection would end the process, and with it the turns of other chats.
+      if (options.isVoid && this.#lateCalls <= LATE_CALLS_MAX) resolve(undefined as T)
+      return call
     }
-    const callback = callbacks.getStore()
-    const calls = (callback?.turn === this ? callback.calls : undefined) ?? this.#calls
-    const call = new Call<T>((resolve) => {
-      if (this.#pending.size >= PENDING_MAX) {
-        throw new NoRetryError(`more than ${PENDING_MAX} calls are unfinished: await each call`)
-      }
-      resolve(isOrdered ? calls.add(work) : work())
-    })
-    const settled: Promise<void> = call.then(() => undefined, (error) => {
-      this.#failures = this.#failures.filter(({ call }) => !call.isAwaited)
-      if (this.#failures.length < PENDING_MAX) this.#failures.push({ call, error })
-    }).then(() => void this.#pending.delete(settled))
-    call.isAwaited = false
-    this.#pending.add(settled)
+    const task = { call, options }
+    if (options.isWait) call.onRace = () => void (this.#pending.has(task) && this.fail(RACE))
+    this.#execute(task, work).then(resolve, reject)
     return call
   }
 
@@ -139,94 +113,90 @@ export class Turn {
   async callback<T>(work: () => T | PromiseLike<T>): Promise<T> {
     const callback: { turn: Turn; calls: Queue | undefined } = { turn: this, calls: new Queue() }
     try {
-      return await callbacks.run(callback, work)
+      return await callbacks.run(callback, () => botmeshRoot(work))
     } finally {
       callback.calls = undefined
     }
   }
 
-  /** Sends one operation and returns its result. */
-  async send<T = null>(op: string, fields: object = {}): Promise<T> {
-    const body = stringify({ op, ...fields })
-    const response = await this.#request(op, this.url, body)
-    const parsed = parse(response)
-    if (isObject(parsed) && 'result' in parsed) return parsed['result'] as T
-    this.lose(`the response of ${this.url} to ${op} has no result: check handler_turn_url`)
-    return this.#afterEnd()
-  }
-
-  /** Returns the contents of a message's file. */
-  download(messageId: string, bytesMax: number | undefined): Promise<Uint8Array> {
-    const limit = bytesMax === undefined ? '' : `?bytes_max=${bytesMax}`
-    const url = `${this.url}/files/${encodeURIComponent(messageId)}${limit}`
-    return this.#request('download', url, null)
-  }
-
-  async #request(op: string, url: string, body: string | null): Promise<Uint8Array> {
-    const exchange = async (): Promise<Uint8Array | undefined> =>
-      this.#ending === undefined ? await this.#exchange(op, url, body) : undefined
-    return (await this.#requests.add(exchange)) ?? this.#afterEnd()
-  }
-
-  /** Returns the body of a successful response, or `undefined` if the turn has ended. */
-  async #exchange(op: string, url: string, body: string | null): Promise<Uint8Array | undefined> {
-    // `fetch` leaves a listener on its signal, so each request gets its own.
-    const request = new AbortController()
-    const cancel = (): void => request.abort()
-    this.signal.addEventListener('abort', cancel)
-    let status: number, bytes: Uint8Array
+  async #execute<T>(task: Task, work: Work<T>): Promise<T> {
+    const { call, options } = task
+    const callback = callbacks.getStore()
+    const ordered = (callback?.turn === this ? callback.calls : undefined) ?? this.#calls
+    const isExcess = this.#pending.size >= PENDING_MAX
+    const queue = options.isUnordered || isExcess ? undefined : ordered
+    const locked = queue?.lock()
+    this.#pending.add(task)
     try {
-      const response = await fetch(url, {
-        method: body === null ? 'GET' : 'POST',
-        headers: { authorization: `Bearer ${this.token}`, 'content-type': 'application/json' },
-        body,
-        redirect: 'manual',
-        signal: request.signal,
+      if (isExcess) {
+        throw new NoRetryError(`more than ${PENDING_MAX} calls are unfinished: await each call`)
+      }
+      if (options.onOrigin || (options.isWait && !this.transcript.isReplaying)) {
+        // An async function that returns the call subscribes to it in a later microtask.
+        await Promise.resolve().then()
+        if (options.onOrigin) options.onOrigin(origin())
+        else this.#rejectRace(origin())
+      }
+      if (locked !== undefined) await locked
+      // Other tasks run as they would during a request, so a local replay has the same order.
+      await setImmediate()
+      if (queue === this.#calls) this.#checkQuestions(task)
+      return await work(async (ms) => {
+        queue?.unlock()
+        await sleep(ms)
+        await queue?.lock()
       })
-      status = response.status
-      bytes = new Uint8Array(await response.arrayBuffer())
     } catch (error) {
-      // The outcome is unknown, so neither a repetition nor the next operation would be safe.
-      this.lose(`cannot send ${op} to ${this.url} (${describe(error)}): ${UNREACHABLE}`)
-      return undefined
+      if (this.ending !== undefined && !this.#mayRejectLate()) return never()
+      this.#failures = this.#failures.filter(({ call }) => !call.isAwaited)
+      if (this.#failures.length < PENDING_MAX) this.#failures.push({ call, error })
+      call.markHandled()
+      // The handler may leave a `Promise.all` now, and no longer await its other waits.
+      this.#waitingLanes.clear()
+      throw error
     } finally {
-      this.signal.removeEventListener('abort', cancel)
+      queue?.unlock()
+      this.#pending.delete(task)
+      if (options.isWait) this.#waitingLanes.clear()
+      // A task that the handler has not awaited may continue with another call.
+      if (this.#hasReturned) void setImmediate().then(() => this.#finishIfIdle())
     }
-    if (status === 200) return bytes
-    const parsed = parse(bytes)
-    const { code, message, field, retry } = isObject(parsed) && isObject(parsed['error'])
-      ? parsed['error']
-      : {} as Record<string, unknown>
-    if (code === 'suspended') {
-      this.#ending ??= 'suspended'
-      this.#onEnd()
-    } else if (code === 'expired') {
-      this.lose(`the node has ended the turn: ${String(message)}`)
-    } else if (typeof code !== 'string') {
-      this.lose(`${this.url} responded to ${op} with status ${status}: check handler_turn_url`)
-    } else {
-      const name = typeof field === 'string' ? field : undefined
-      throw new OperationError(op, code, String(message), name, retry !== false)
-    }
-    return undefined
   }
 
-  #afterEnd(): Promise<never> {
-    this.#lateCalls += 1
-    // A new promise each time, so that the abandoned function can be garbage collected.
-    if (this.isSuspended || this.#lateCalls > LATE_CALLS_MAX) return new Promise(() => undefined)
-    const finished = 'the handler has already returned: await this call inside the handler'
-    return Promise.reject(
-      this.#ending instanceof TurnEndedError ? this.#ending : new TurnEndedError(finished),
-    )
+  /** A rejection is safe only if it reaches the handler, whose errors are caught. */
+  #mayRejectLate(): boolean {
+    return this.ending instanceof TurnEndedError && !this.#hasReturned &&
+      origin().isAttached !== false && ++this.#lateCalls <= LATE_CALLS_MAX
   }
-}
 
-/** Returns the JSON value of a body, or `undefined` if the body is not JSON. */
-export function parse(body: Uint8Array): unknown {
-  try {
-    return JSON.parse(new TextDecoder().decode(body))
-  } catch {
-    return undefined
+  /** Finds a race of async functions: only in a race does one lane await two waits at once. */
+  #rejectRace({ lane, isInAny, isAttached }: Origin): void {
+    if (isInAny || (isAttached && this.#waitingLanes.has(lane))) this.fail(RACE)
+    if (isAttached) this.#waitingLanes.add(lane)
+  }
+
+  /** Fails the turn if the handler has continued past a question without awaiting it. */
+  #checkQuestions(task: Task): void {
+    const isAction = ({ options }: Task): boolean =>
+      options.question === undefined && !options.isUnordered
+    if (isAction(task)) return this.#rejectUnawaited()
+    if (task.options.question === undefined || task.call.isAwaited) return
+    this.#unawaited.push(task)
+    const isPassed = [...this.#pending].some((later) => isAction(later) && later.call.isAwaited)
+    if (isPassed || (this.#hasReturned && !this.#mayLeaveQuestions)) this.#rejectUnawaited()
+  }
+
+  #rejectUnawaited(): void {
+    const found = this.#unawaited.find(({ call }) => !call.isAwaited)
+    if (found === undefined) return
+    const text = JSON.stringify(found.options.question)
+    this.fail(`the question ${text} was not awaited: await it before the next call`)
+  }
+
+  #finishIfIdle(): void {
+    if (!this.isIdle) return
+    if (!this.#mayLeaveQuestions) this.#rejectUnawaited()
+    this.ending ??= 'finished'
+    this.onEnd()
   }
 }

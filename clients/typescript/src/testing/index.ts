@@ -14,7 +14,7 @@ export type { Reply, User, UserMessage } from './user.js'
 export class TestBot {
   readonly #users = new Map<string, User>()
 
-  private constructor(private readonly node: LocalNode, private readonly server?: Server) {}
+  private constructor(private readonly node: LocalNode, private server?: Server) {}
 
   /**
    * Serves the bot and starts the node. To test a server that is already running, such as an
@@ -51,6 +51,16 @@ export class TestBot {
     const user = this.#users.get(name) ?? new User(this.node, name)
     this.#users.set(name, user)
     return user
+  }
+
+  /** Replaces the bot's code after its running turns. Open conversations continue with `bot`. */
+  async deploy(bot: Pick<Bot, 'listen'>): Promise<void> {
+    if (this.server === undefined) {
+      throw new TypeError('cannot deploy to a server that you run: pass a Bot to TestBot.start')
+    }
+    const { url, secret } = this.node.handler
+    await this.server.close()
+    this.server = await bot.listen({ host: '127.0.0.1', port: Number(new URL(url).port), secret })
   }
 
   /** Kills the node with SIGKILL, and starts it again with its data. */

@@ -39,7 +39,7 @@ export class LocalNode {
   #running: { child: ChildProcess; closed: Promise<void> } | undefined
 
   constructor(
-    private readonly handler: { url: string; secret: string },
+    readonly handler: { url: string; secret: string },
     private readonly options: NodeOptions,
   ) {
     this.timeoutMs = options.timeoutMs ?? 15_000

@@ -83,8 +83,16 @@ export class User {
   }
 
   /** Sends a signal to the user's conversation, as another system would. */
-  signal(name: string, value: unknown = null): Promise<void> {
-    return this.#post(`/signals/${encodeURIComponent(name)}`, { chat: this.chat, value }, {
+  signal(
+    name: string,
+    value: unknown = null,
+    options: { conversation?: string } = {},
+  ): Promise<void> {
+    return this.#post(`/signals/${encodeURIComponent(name)}`, {
+      chat: this.chat,
+      value,
+      ...options,
+    }, {
       authorization: `Bearer ${this.node.signalToken}`,
       'idempotency-key': randomUUID(),
     })
