@@ -74,7 +74,9 @@ async def refund(c: Conversation, name: str, arguments: str) -> str:
     if not await c.confirm(f"Refund {euros} EUR for order {order}?"):
         return "The customer declined the refund."
     if euros > 100:
-        await c.once("review", lambda key: shop(key, f"review {order} for {c.chat}"))
+        # The approval names this conversation, so a late one cannot approve another refund.
+        request = f"review {order} for {c.chat}, conversation {c.id}"
+        await c.once("review", lambda key: shop(key, request))
         await c.say("A manager will review your refund.")
         try:
             approved = await c.wait_for(f"approved-{order}", timeout=timedelta(hours=48))
@@ -82,7 +84,7 @@ async def refund(c: Conversation, name: str, arguments: str) -> str:
             approved = False
         if approved is not True:
             return "The manager did not approve the refund."
-    await c.once("refund", lambda key: shop(key, f"refund {euros} EUR for {order}"))
+    await c.once("refund", lambda key: shop(key, f"refund {euros} EUR for {order}"), about=euros)
     return "The order was refunded."
 
 

@@ -37,7 +37,7 @@ def label(day: date) -> str:
 async def ask_day(c: Conversation) -> date:
     """Asks for a future day, and suggests the next seven."""
     # A question must be the same in every run, even after midnight, so the date is recorded.
-    first = date.fromisoformat(await c.once("today", lambda _: today().isoformat()))
+    first = await c.once("today", lambda _: today(), returns=date)
     days = [first + timedelta(days=ahead) for ahead in range(1, 8)]
     return await c.ask_date(
         Content.text("Which day?").buttons({label(day): day.isoformat() for day in days}),

@@ -109,13 +109,15 @@ class AssistantTest(unittest.TestCase):
             joe.taps("Yes").hears("A manager will review your refund.")
             joe.says("Well?").hears("Your refund is being reviewed. Send `cancel` to withdraw it.")
             self.test.restart()
-            joe.signal("approved-B42", True)
+            conversation = shop.call_args.args[1].split()[-1]
+            joe.signal("approved-B42", True, conversation=conversation)
             model = completion()
             self.assertEqual(model.contents().count("The order was refunded."), 1)
             model.answer("Refunded.")
             joe.hears("Refunded.")
         requests = [call.args[1] for call in shop.call_args_list]
-        self.assertEqual(requests, ["review B42 for webchat:joe", "refund 500 EUR for B42"])
+        review = f"review B42 for webchat:joe, conversation {conversation}"
+        self.assertEqual(requests, [review, "refund 500 EUR for B42"])
 
         joe.says("Thanks")
         model = completion()

@@ -59,6 +59,21 @@ fn hy3_python_turns_tolerate_concurrency_cancellation_and_swallowed_exceptions()
 }
 
 #[test]
+fn ch2_python_conversations_stay_correct_when_their_code_changes() {
+    unittest("clients/python/tests", "test_changes");
+}
+
+#[test]
+fn ch7_python_replays_have_the_results_and_exceptions_of_the_first_run() {
+    unittest("clients/python/tests", "test_recorded");
+}
+
+#[test]
+fn ch10_python_control_flow_works_or_fails_at_once() {
+    unittest("clients/python/tests", "test_control_flow");
+}
+
+#[test]
 fn the_python_restaurant_books_a_table() {
     unittest("examples/python", "test_restaurant");
 }

@@ -11,16 +11,19 @@ bot.run()  # start it with `botmesh up -- python bot.py`
 
 from ._bot import Bot
 from ._content import Content, Sendable
-from ._context import Context, Shared
+from ._context import Context, Shared, Waiting
 from ._conversation import Conversation
 from ._held import Acquiring, Checkpoint, Held
 from ._keys import chat_key
 from ._mesh import Mesh, Turn
 from ._message import Choice, Contact, File, Location, Message, PastMessage
+from ._questions import Signal
 from ._recorded import Streamed
 from .errors import (
     BotmeshError,
+    ConversationEnded,
     CoordinationUnavailableError,
+    InvalidAnswerError,
     LeaseLostError,
     NoAnswerError,
     NoRetry,
@@ -28,6 +31,8 @@ from .errors import (
     RefusedError,
     RetryAfter,
     RevisionMismatchError,
+    TooLongError,
+    UnstorableResult,
 )
 
 __all__ = [
@@ -40,9 +45,11 @@ __all__ = [
     "Content",
     "Context",
     "Conversation",
+    "ConversationEnded",
     "CoordinationUnavailableError",
     "File",
     "Held",
+    "InvalidAnswerError",
     "LeaseLostError",
     "Location",
     "Mesh",
@@ -56,7 +63,11 @@ __all__ = [
     "RevisionMismatchError",
     "Sendable",
     "Shared",
+    "Signal",
     "Streamed",
+    "TooLongError",
     "Turn",
+    "UnstorableResult",
+    "Waiting",
     "chat_key",
 ]

@@ -5,16 +5,15 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
-import logging
 import math
 from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any
 
-from . import _signature
-from ._json import encode
-from ._operations import Connections, Operations
-from ._recorded import describe
-from .errors import NoRetry, OperationError, RetryAfter
+from . import _signature, _tasks
+from ._exceptions import describe, leaves, may_retry
+from ._json import encode, present
+from ._operations import Connections, Mismatch, Operations, log
+from .errors import NoRetry, OperationError, RetryAfter, UnstorableResult
 
 Scope = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[MutableMapping[str, Any]]]
@@ -24,15 +23,15 @@ Run = Callable[[], Awaitable[dict[str, Any]]]
 VERSION = 1
 BODY_BYTES_MAX = 32 << 20
 
-log = logging.getLogger("botmesh")
-
 
 class Failure(Exception):
     """An error response."""
 
-    def __init__(self, status: int, message: str, retry: bool = True, **headers: str) -> None:
+    def __init__(
+        self, status: int, message: str, retry: bool = True, code: str | None = None, **headers: str
+    ) -> None:
         self.status, self.headers = status, headers
-        self.body = encode({"error": {"message": message, "retry": retry}})
+        self.body = encode({"error": present(message=message, retry=retry, code=code)})
 
 
 class App:
@@ -48,11 +47,20 @@ class App:
         self.is_loopback = False
         """Whether the server is known to listen only on loopback, and so needs no secret."""
         self.is_draining = False
-        self._handle = handle
-        self._revision = hashlib.sha256(encode(manifest)).hexdigest()[:16]
-        self._manifest = encode({"botmesh": VERSION, "revision": self._revision, **manifest})
+        self.fetched: str | None = None
+        """The revision of the last manifest that a node has requested."""
         self._connections = Connections()
         self._loop: asyncio.AbstractEventLoop | None = None
+        self.load(manifest, handle)
+
+    def load(
+        self, manifest: dict[str, Any], handle: Callable[[dict[str, Any], Operations], Run]
+    ) -> None:
+        """Sets the bot that handles the next turns."""
+        self._handle = handle
+        revision = hashlib.sha256(encode(manifest)).hexdigest()[:16]
+        self._manifest = encode({"botmesh": VERSION, "revision": revision, **manifest})
+        self.revision = revision
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "lifespan":
@@ -63,7 +71,7 @@ class App:
             return await send({"type": "lifespan.shutdown.complete"})
         if scope["type"] != "http":
             return await send({"type": "websocket.close"})
-        headers = {"content_type": "application/json", "botmesh_revision": self._revision}
+        headers = {"content_type": "application/json", "botmesh_revision": self.revision}
         try:
             status, body = 200, await self._serve(scope, receive)
         except Failure as failure:
@@ -88,6 +96,7 @@ class App:
         if self.is_draining:
             raise Failure(503, "the handler is shutting down")
         if scope["method"] == "GET":
+            self.fetched = self.revision
             return self._manifest
         return await self._turn(body, headers.get("traceparent"), receive)
 
@@ -102,21 +111,21 @@ class App:
     async def _turn(self, body: bytes, traceparent: str | None, receive: Receive) -> bytes:
         if self._loop is not asyncio.get_running_loop():
             self._loop, self._connections = asyncio.get_running_loop(), Connections()
+            _tasks.name_tasks(self._loop)
         try:
             request = json.loads(body)
             if request["version"] != VERSION:
                 version = request["version"]
                 raise Failure(400, f"unsupported protocol version {version!r}: upgrade botmesh")
             request["traceparent"] = traceparent
-            turn = request["turn"]
-            operations = Operations(self._connections, turn["url"], turn["token"])
+            operations = Operations(self._connections, request)
             run = self._handle(request, operations)
         except KeyError as error:
             raise Failure(400, f"invalid request: the field {error} is missing") from None
         except (ValueError, TypeError, AttributeError, IndexError, RecursionError) as error:
             raise Failure(400, f"invalid request: {error}") from None
 
-        handler = asyncio.ensure_future(_outcome(run, operations, request["chat"]))
+        handler = asyncio.ensure_future(_outcome(run, operations))
         disconnected = asyncio.ensure_future(receive())
         try:
             await asyncio.wait((handler, disconnected), return_when=asyncio.FIRST_COMPLETED)
@@ -133,7 +142,8 @@ class App:
         return outcome
 
 
-async def _outcome(run: Run, operations: Operations, chat: str) -> bytes | Failure:
+async def _outcome(run: Run, operations: Operations) -> bytes | Failure:
+    operations.start()
     try:
         response = encode(await run())
     except BaseException as error:
@@ -141,27 +151,36 @@ async def _outcome(run: Run, operations: Operations, chat: str) -> bytes | Failu
         if isinstance(error, KeyboardInterrupt):
             raise
         if not operations.ended:
-            return _failure_of(error, chat)
+            return _failure_of(error, operations.chat_hash)
+        if isinstance(operations.outcome, Exception):
+            operations.outcome.__traceback__ = error.__traceback__
     else:
         if not operations.ended:
+            operations.has_returned = True
             return response
-    if operations.ended.suspended:
-        return b"{}"
-    log.warning("the handler for %s was interrupted: %s", _hidden(chat), operations.ended)
+    if isinstance(operations.outcome, Exception):
+        return _failure_of(operations.outcome, operations.chat_hash)
+    if operations.outcome is not None:
+        return encode(operations.outcome)
+    log.warning("the handler for %s was interrupted: %s", operations.chat_hash, operations.ended)
     return Failure(500, str(operations.ended))
 
 
-def _hidden(chat: str) -> str:
-    """Return the hash by which a node's log identifies a chat."""
-    return "#" + hashlib.sha256(str(chat).encode(errors="replace")).hexdigest()[:8]
-
-
-def _failure_of(error: BaseException, chat: str) -> Failure:
-    if isinstance(error, RetryAfter):
-        return Failure(429, str(error), retry_after=str(math.ceil(error.seconds)))
-    log.error("the handler for %s failed", _hidden(chat), exc_info=error)
-    retry = error.retry if isinstance(error, OperationError) else not isinstance(error, NoRetry)
-    return Failure(500, describe(error), retry)
+def _failure_of(error: BaseException, chat_hash: str) -> Failure:
+    first = leaves(error)[0]
+    if isinstance(first, RetryAfter):
+        return Failure(429, str(first), retry_after=str(math.ceil(first.seconds)))
+    log.error("the handler for %s failed", chat_hash, exc_info=error)
+    if isinstance(first, OperationError) and first._lost_class:
+        first = Mismatch(
+            f"cannot rebuild the recorded exception {first._lost_class}: list its class in "
+            "`errors=`, or also catch OperationError"
+        )
+    if isinstance(first, Mismatch):
+        # During a deployment, the next attempt can reach a process that has the conversation.
+        return Failure(500, str(first), first.code == "unknown_conversation", first.code)
+    retry = may_retry(first) and not isinstance(first, (NoRetry, UnstorableResult))
+    return Failure(500, describe(first), retry)
 
 
 async def _read_body(receive: Receive) -> bytes:

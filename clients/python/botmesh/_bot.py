@@ -6,17 +6,17 @@ import inspect
 import os
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from contextlib import suppress
 from typing import Any, Literal, Optional, TypeVar, Union
 
 from ._app import App, Receive, Scope, Send
 from ._content import MediaKind, Sendable, content_json
 from ._context import Context
 from ._conversation import Conversation
-from ._json import Duration, milliseconds, present
-from ._operations import Operations
+from ._exceptions import Declared, ErrorTypes
+from ._json import Duration, check, milliseconds, present
+from ._operations import Mismatch, Operations
 from ._signature import key_of
-from .errors import BotmeshError, NoAnswerError, NoRetry
+from .errors import NoRetry
 
 Handler = Callable[[Context], Awaitable[Optional[Sendable]]]
 ConversationHandler = Callable[[Conversation], Awaitable[Optional[Sendable]]]
@@ -37,6 +37,8 @@ class Bot:
     duration of each other are handled in one turn. The words in `stop_on` stop a running answer.
     `time_zone` is the IANA name of the zone in which answers such as "tomorrow" are read. With
     `require_mention`, messages in group chats are ignored unless they address the bot.
+    `held_message` replaces the notice that the user of a held conversation receives. `errors` and
+    `definite_errors` are added to the `errors` and `definite` of every `once`.
 
     A handler can return content, which is sent as its last reply.
     """
@@ -52,6 +54,9 @@ class Bot:
         stop_on: str | Iterable[str] = (),
         time_zone: str | None = None,
         require_mention: bool = False,
+        held_message: str | None = None,
+        errors: ErrorTypes = (),
+        definite_errors: ErrorTypes = (),
     ) -> None:
         if secret is None:
             secret = os.environ.get("BOTMESH_HANDLER_SECRET") or None
@@ -64,7 +69,9 @@ class Bot:
             stop_on=[stop_on] if isinstance(stop_on, str) else list(stop_on),
             time_zone=time_zone,
             require_mention=require_mention or None,
+            held_message=held_message,
         )
+        self._declared = Declared().plus(errors, definite_errors)
         self._routes: list[tuple[Callable[[Context], object], Handler]] = []
         self._special: dict[str, Handler] = {}
         self._not_gathered: list[str] = []
@@ -135,7 +142,8 @@ class Bot:
         The cluster stores `name`, which defaults to the function's name. `cancel_on` maps words
         that end the conversation to their replies. The conversation also ends, with
         `timeout_message`, if a question is not answered within `timeout`. `busy_message` is the
-        reply to messages that arrive during `sleep` or `wait_for`.
+        reply to messages that arrive during `sleep` or `wait_for`. After a cancel word or the
+        timeout, the open wait raises `ConversationEnded`, so `finally` blocks can clean up.
         """
         options = present(
             cancel_on=dict(cancel_on) if cancel_on else None,
@@ -201,7 +209,7 @@ class Bot:
     ) -> Callable[[], Awaitable[dict[str, Any]]]:
         """Reads a request, and returns the function that runs its handler."""
         kind = Conversation if request.get("conversation") else Context
-        ctx = kind(request, operations, self._name_of)
+        ctx = kind(request, operations, self._name_of, self._declared)
         return lambda: self._respond(request, ctx)
 
     async def _respond(self, request: dict[str, Any], ctx: Context) -> dict[str, Any]:
@@ -211,17 +219,17 @@ class Bot:
         if isinstance(ctx, Conversation):
             name = request["conversation"]["name"]
             if name not in self._conversations:
-                # During a deployment, the next attempt can reach a process that has it.
-                raise BotmeshError(f"a chat is in the unknown conversation {name!r}: restore it")
-            with suppress(NoAnswerError):
-                last = await self._conversations[name][0](ctx)
+                why = f"a chat is in the unknown conversation {name!r}: restore it"
+                raise Mismatch(why, "unknown_conversation")
+            last = await ctx._run(self._conversations[name][0])
         elif handler := self._handler_of(request, ctx):
             last = await handler(ctx)
         has_state = ctx.state or request.get("state") is not None
         return present(
             say=None if last is None else content_json(last),
-            state=ctx.state if has_state else None,
-            enter=ctx._entered,
+            state=check(ctx.state, "state") if has_state else None,
+            enter=check(ctx._entered, "enter"),
+            replayed=ctx._operations.transcript.used or None,
         )
 
     def _handler_of(self, request: dict[str, Any], ctx: Context) -> Handler | None:

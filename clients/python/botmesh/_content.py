@@ -76,9 +76,16 @@ class Content:
         """Sets the caption of a file."""
         return self._with(text=text)
 
-    def buttons(self, buttons: Options) -> Content:
-        """Adds buttons. A button's id defaults to its title."""
-        return self._with(buttons=[*self.json.get("buttons", []), *_options(buttons)])
+    def buttons(self, buttons: Options, *, single_use: bool = False) -> Content:
+        """Adds buttons. A button's id defaults to its title.
+
+        With `single_use`, only the first tap on each of this message's buttons reaches a route.
+        """
+        added = _options(buttons)
+        if single_use:
+            added = [{"id": one, "title": one} if isinstance(one, str) else one for one in added]
+            added = [{**one, "single_use": True} for one in added]
+        return self._with(buttons=[*self.json.get("buttons", []), *added])
 
     def link(self, title: str, url: str) -> Content:
         """Adds a button that opens a URL."""

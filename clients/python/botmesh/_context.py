@@ -5,12 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncIterable, Awaitable, Callable
 from copy import deepcopy
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal, TypeVar, overload
 
 from . import _recorded
 from ._content import Sendable, content_json
-from ._json import Duration, milliseconds, present
+from ._exceptions import Declared, ErrorTypes
+from ._json import Duration, check, milliseconds, present
 from ._message import File, Message, PastMessage, message_from, past_message_from
 from ._operations import Operations
 from ._recorded import Streamed
@@ -20,6 +22,14 @@ T = TypeVar("T")
 U = TypeVar("U")
 
 SWAPS_MAX = 100
+
+
+@dataclass(frozen=True)
+class Waiting:
+    """A chat's open conversation."""
+
+    name: str
+    id: str
 
 
 class Shared:
@@ -35,8 +45,14 @@ class Shared:
 
     async def swap(self, expected: Any, value: Any) -> bool:
         """Sets the value if it equals `expected`, and returns whether it did."""
-        fields = {"name": self._name, "expected": expected, "value": value}
-        return bool(await self._operations.send("shared_swap", **fields))
+        return await self._swap(expected=check(expected, "expected"), value=self._checked(value))
+
+    async def _swap(self, **fields: Any) -> bool:
+        return bool(await self._operations.send("shared_swap", name=self._name, **fields))
+
+    def _checked(self, value: T) -> T:
+        check(value, f"shared({self._name!r})")
+        return value
 
     async def update(self, change: Callable[[Any], T], default: Any = None) -> T:
         """Replaces the value with `change(value)`, and returns the new value.
@@ -44,11 +60,19 @@ class Shared:
         The update takes effect once, even if the handler is retried. `change` runs again if another
         chat has changed the value, so it must have no side effects.
         """
+        queued = {"update": True} if self._operations.minor else {}
         for _ in range(SWAPS_MAX):
-            old = await self.get()
-            new = change(deepcopy(default if old is None else old))
-            if await self.swap(old, new):
-                return new
+            async with self._operations.recorded_call():
+                old = await self._operations.send("shared_get", name=self._name, **queued)
+                try:
+                    new = self._checked(change(deepcopy(default if old is None else old)))
+                except Exception:
+                    # A queued value is tentative. The error counts only if the value was real.
+                    if not queued or await self._swap(expected=old, abort=True, **queued):
+                        raise
+                    continue
+                if await self._swap(expected=old, value=new, **queued):
+                    return new
         raise BotmeshError(
             f"other chats changed the shared value {self._name!r} during {SWAPS_MAX} attempts "
             "to update it: split it into several values"
@@ -59,7 +83,11 @@ class Context:
     """One turn of a chat. It is valid until the handler returns."""
 
     def __init__(
-        self, request: dict[str, Any], operations: Operations, names: Callable[[Any], str]
+        self,
+        request: dict[str, Any],
+        operations: Operations,
+        names: Callable[[Any], str],
+        declared: Declared,
     ) -> None:
         self.chat: str = request["chat"]
         """The chat's key, such as `telegram:42`."""
@@ -78,8 +106,11 @@ class Context:
         """The W3C trace context of this turn, if the node exports traces."""
         self.args: str = ""
         """The text after the command, in an `on_command` handler."""
+        waiting = request.get("waiting")
+        self.waiting: Waiting | None = Waiting(waiting["name"], waiting["id"]) if waiting else None
+        """The chat's open conversation, in a route. While there is one, `enter` is refused."""
         self._match: re.Match[str] | None = None
-        self._operations, self._names = operations, names
+        self._operations, self._names, self._declared = operations, names, declared
         self._entered: dict[str, Any] | None = None
 
     @property
@@ -91,7 +122,9 @@ class Context:
 
     def enter(self, conversation: Callable[..., Any] | str, input: Any = None) -> None:
         """Starts a conversation when the handler returns. `input` can be any JSON value."""
-        self._entered = {"name": self._names(conversation), "input": input}
+        if self._operations.has_returned:
+            self._operations.report_late("enter")
+        self._entered = {"name": self._names(conversation), "input": check(input, "input")}
 
     async def say(self, content: Sendable) -> None:
         """Sends a reply. A retry of the handler does not send it again."""
@@ -126,32 +159,111 @@ class Context:
 
     @overload
     async def once(
-        self, name: str, call: Callable[[str], Awaitable[T]], *, about: Any = None
+        self,
+        name: str,
+        call: Callable[[str], Any],
+        *,
+        about: Any = None,
+        errors: ErrorTypes = (),
+        definite: ErrorTypes = (),
+        returns: type[T],
     ) -> T: ...
     @overload
-    async def once(self, name: str, call: Callable[[str], T], *, about: Any = None) -> T: ...
-    async def once(self, name: str, call: Callable[[str], Any], *, about: Any = None) -> Any:
-        """Runs `call(idempotency_key)` and records its JSON result, which later runs return.
+    async def once(
+        self,
+        name: str,
+        call: Callable[[str], Awaitable[T]],
+        *,
+        about: Any = None,
+        errors: ErrorTypes = (),
+        definite: ErrorTypes = (),
+        returns: object = None,
+    ) -> T: ...
+    @overload
+    async def once(
+        self,
+        name: str,
+        call: Callable[[str], T],
+        *,
+        about: Any = None,
+        errors: ErrorTypes = (),
+        definite: ErrorTypes = (),
+        returns: object = None,
+    ) -> T: ...
+    async def once(
+        self,
+        name: str,
+        call: Callable[[str], Any],
+        *,
+        about: Any = None,
+        errors: ErrorTypes = (),
+        definite: ErrorTypes = (),
+        returns: object = None,
+    ) -> Any:
+        """Runs `call(idempotency_key)` and records its result, which later runs return.
 
-        If the call is interrupted, it runs again with the same key. If a later run passes a
-        different `about`, the call fails instead of returning a result for the wrong input.
+        If the call is interrupted or fails, its retry has the same key, unless its exception is
+        listed in `definite`. A result is never returned for a different `about`.
+
+        The result can consist of JSON data, dataclasses, pydantic models, dates and `Decimal`. A
+        replay finds their classes, and those of exceptions, by name. `returns` and `errors` supply
+        the classes that have moved or are defined inside a function.
         """
-        return await _recorded.once(self._operations, call, present(name=name, about=about))
+        begin = present(name=name, about=check(about, "about"))
+        declared = self._declared.plus(errors, definite)
+        return await _recorded.Once(self._operations, call, begin, declared, returns).run()
 
     @overload
     async def at_most_once(
-        self, name: str, call: Callable[[str], Awaitable[T]], *, default: U, about: Any = None
+        self,
+        name: str,
+        call: Callable[[str], Any],
+        *,
+        default: U,
+        about: Any = None,
+        errors: ErrorTypes = (),
+        definite: ErrorTypes = (),
+        returns: type[T],
     ) -> T | U: ...
     @overload
     async def at_most_once(
-        self, name: str, call: Callable[[str], T], *, default: U, about: Any = None
+        self,
+        name: str,
+        call: Callable[[str], Awaitable[T]],
+        *,
+        default: U,
+        about: Any = None,
+        errors: ErrorTypes = (),
+        definite: ErrorTypes = (),
+        returns: object = None,
+    ) -> T | U: ...
+    @overload
+    async def at_most_once(
+        self,
+        name: str,
+        call: Callable[[str], T],
+        *,
+        default: U,
+        about: Any = None,
+        errors: ErrorTypes = (),
+        definite: ErrorTypes = (),
+        returns: object = None,
     ) -> T | U: ...
     async def at_most_once(
-        self, name: str, call: Callable[[str], Any], *, default: Any, about: Any = None
+        self,
+        name: str,
+        call: Callable[[str], Any],
+        *,
+        default: Any,
+        about: Any = None,
+        errors: ErrorTypes = (),
+        definite: ErrorTypes = (),
+        returns: object = None,
     ) -> Any:
         """Works like `once`, but returns `default` instead of repeating an unfinished call."""
-        begin = present(name=name, about=about, at_most_once=True)
-        return await _recorded.once(self._operations, call, begin, default)
+        begin = present(name=name, about=check(about, "about"), at_most_once=True)
+        declared = self._declared.plus(errors, definite)
+        return await _recorded.Once(self._operations, call, begin, declared, returns, default).run()
 
     async def stream(
         self,
@@ -172,7 +284,7 @@ class Context:
         begin = present(
             name=name,
             plain=plain,
-            about=about,
+            about=check(about, "about"),
             idle_timeout_ms=milliseconds(idle_timeout),
             timeout_ms=milliseconds(timeout),
         )
@@ -190,6 +302,7 @@ class Context:
         self, kind: Literal["tool_call", "tool_result", "note"], data: Any, id: str | None = None
     ) -> None:
         """Adds an entry to the history. A tool call and its result need the same `id`."""
+        check(data, "data")
         await self._operations.send("add_to_history", kind=kind, data=data, **present(id=id))
 
     async def remind(
@@ -213,10 +326,20 @@ class Context:
         await self._operations.send("cancel_reminder", key=key)
 
     async def signal(
-        self, chat: str, name: str, value: Any = None, *, key: str | None = None
+        self,
+        chat: str,
+        name: str,
+        value: Any = None,
+        *,
+        key: str | None = None,
+        conversation: str | None = None,
     ) -> None:
-        """Sends a signal to a chat's conversation. `key` is an optional idempotency key."""
-        await self._operations.send("signal", chat=chat, name=name, value=value, **present(key=key))
+        """Sends a signal to a chat's conversation. `key` is an optional idempotency key.
+
+        If `conversation` is set, only the conversation with that `id` can receive the signal.
+        """
+        fields = {"value": check(value, "value"), **present(key=key, conversation=conversation)}
+        await self._operations.send("signal", chat=chat, name=name, **fields)
 
     def shared(self, name: str) -> Shared:
         """Returns the value with this name, which all chats share."""

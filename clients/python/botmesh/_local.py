@@ -202,13 +202,14 @@ class User:
         self._node.request("/webchat/stop", {"id": uuid.uuid4().hex, "chat": self._name})
         return self
 
-    def signal(self, name: str, value: Any = None) -> User:
+    def signal(self, name: str, value: Any = None, *, conversation: str | None = None) -> User:
         """Sends a signal to the user's conversation, as another system would."""
         headers = {
             "authorization": f"Bearer {self._node.signal_token}",
             "idempotency-key": uuid.uuid4().hex,
         }
-        self._node.request(f"/signals/{quote(name)}", {"chat": self.chat, "value": value}, headers)
+        body = {"chat": self.chat, "value": value, "conversation": conversation}
+        self._node.request(f"/signals/{quote(name)}", body, headers)
         return self
 
     def hears(self, text: str) -> User:

@@ -8,15 +8,22 @@ import json
 from collections.abc import AsyncIterable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from time import monotonic
+from typing import Any, NoReturn
 
-from ._json import encode
-from ._operations import Operations
-from .errors import NoRetry, OperationError
+from . import _exceptions, _tasks
+from ._exceptions import Declared, describe
+from ._json import UnstorableError, encode
+from ._operations import Call, Mismatch, Operations
+from ._typed import pack, unpack
+from .errors import OperationError, UnstorableResult
 
 POLL_SECONDS = 0.25
 PIECES_MAX = 1024
-ERROR_CHARACTERS_MAX = 2000
+DEFER_SECONDS = 0.05
+DEFERRALS_MAX = 40
+# How much later than in the first run a replay can cancel a call.
+CANCEL_GRACE_SECONDS = 1
 
 
 @dataclass(frozen=True)
@@ -28,38 +35,104 @@ class Streamed:
     stopped: bool
 
 
-def describe(error: BaseException) -> str:
-    """Returns an exception's type and message, for the node's log and dead letters."""
-    text = f"{type(error).__name__}: {error}"[:ERROR_CHARACTERS_MAX]
-    return text.encode(errors="replace").decode()
+@dataclass
+class Once:
+    """One recorded call. `begin` has the fields of `once_begin`."""
 
+    operations: Operations
+    function: Callable[[str], Any]
+    begin: dict[str, Any]
+    declared: Declared
+    returns: Any = None
+    unknown: Any = None
+    has_effect: bool = True
 
-def _as_recorded(name: str, value: Any) -> Any:
-    """Returns the value as a later run reads it, so that all runs behave the same."""
-    try:
-        return json.loads(encode(value), object_hook=lambda fields: dict(sorted(fields.items())))
-    except (TypeError, ValueError) as error:
-        raise NoRetry(f"cannot record the result of {name!r}: {error}. Return JSON data") from error
+    async def run(self) -> Any:
+        """Returns the recorded result, or makes the call and records its result."""
+        operations, lane, started, deferrals = self.operations, _tasks.lane.get(), monotonic(), 0
+        if operations.minor and lane:
+            self.begin["lane"] = lane.name
+        canceled = None
+        while True:
+            may_defer = bool(operations.minor and operations.tasks and deferrals < DEFERRALS_MAX)
+            async with operations.recorded_call(has_effect=self.has_effect) as call:
+                call.canceled = call.canceled or canceled
+                try:
+                    begun = await operations.send("once_begin", **self.begin, may_defer=may_defer)
+                except OperationError as failure:
+                    raise await self._replay_failure(failure, call) from None
+                if begun["status"] == "run":
+                    return await self._store(await self._perform(begun["key"], call, started))
+                if begun["status"] == "unknown":
+                    return self.unknown
+                if begun["status"] != "deferred":
+                    return _restore(operations, self.begin, begun.get("value"), self.returns)
+            canceled, deferrals = call.canceled, deferrals + 1
+            await asyncio.sleep(DEFER_SECONDS)
 
-
-async def once(
-    operations: Operations, call: Callable[[str], Any], begin: dict[str, Any], unknown: Any = None
-) -> Any:
-    """Returns the recorded result, or makes the call and records its result."""
-    async with operations.recorded_call():
-        begun = await operations.send("once_begin", **begin)
-        if begun["status"] != "run":
-            return unknown if begun["status"] == "unknown" else begun.get("value")
+    async def _perform(self, key: str, call: Call, started: float) -> Any:
         try:
-            value = call(begun["key"])
-            value = _as_recorded(
-                begin["name"], await value if inspect.isawaitable(value) else value
-            )
-        except (Exception, asyncio.CancelledError) as error:
-            await operations.send("once_end", error=describe(error))
+            with call.running():
+                value = self.function(key)
+                return await value if inspect.isawaitable(value) else value
+        except asyncio.CancelledError as error:
+            is_timeout = await self.operations.has_timed_out()
+            data = {"canceled_after": round(monotonic() - started, 3), "is_timeout": is_timeout}
+            await self._end_with(describe(error), error_data=data, exact=is_timeout)
             raise
-        await operations.send("once_end", value=value)
+        except Exception as error:
+            fields, rebuilt = _exceptions.record(error, self.declared)
+            await self._end_with(describe(error), **fields)
+            raise rebuilt from error.__cause__
+
+    async def _store(self, value: Any) -> Any:
+        """Returns the value as a later run reads it, so that all runs behave the same."""
+        try:
+            data = json.loads(encode(pack(value, "result", self.returns is not None)))
+            value = unpack(data, "result", self.returns)
+        except Exception as error:
+            await self._reject(error)
+        try:
+            await self.operations.send("once_end", value=data)
+        except OperationError as error:
+            if error._response.get("effect") == "complete":
+                raise UnstorableResult(error._response["message"]) from None
+            if error.code in ("invalid", "too_large"):
+                await self._reject(error)
+            raise
         return value
+
+    async def _reject(self, error: Exception) -> NoReturn:
+        message = f"cannot record the result of {self.begin['name']!r}: {error}"
+        with suppress(OperationError):
+            await self._end_with(message, error_data={}, exact=True, effect="complete")
+        raise UnstorableResult(message) from error
+
+    async def _end_with(self, message: str, **fields: Any) -> None:
+        supported = fields if self.operations.minor else {}
+        await self.operations.send("once_end", error=message, **supported)
+
+    async def _replay_failure(self, failure: OperationError, call: Call) -> BaseException:
+        if failure._response.get("effect") == "complete":
+            return UnstorableResult(failure._response["message"])
+        data = failure._response.get("error_data")
+        if isinstance(data, dict) and "canceled_after" in data:
+            # The code that canceled the call does so again. Its only timeout can expire early.
+            with call.running():
+                races = await _tasks.races(self.operations.root)
+                timeouts = [race.expire for race in races if race.expire]
+                if len(timeouts) == 1 and data.get("is_timeout"):
+                    timeouts[0]()
+                await asyncio.sleep(data["canceled_after"] + CANCEL_GRACE_SECONDS)
+        return _exceptions.rebuild(failure, self.declared)
+
+
+def _restore(operations: Operations, begin: dict[str, Any], data: Any, returns: Any = None) -> Any:
+    try:
+        return unpack(data, "result", returns)
+    except UnstorableError as error:
+        # The handler would mistake an exception for a failure of the call.
+        operations.fail(Mismatch(f"cannot read the recorded call {begin['name']!r}: {error}"))
 
 
 async def stream(
@@ -69,21 +142,24 @@ async def stream(
     begin: dict[str, Any],
 ) -> Streamed:
     """Returns the recorded answer, or streams the source and records the answer."""
-    async with operations.recorded_call():
+    async with operations.recorded_call() as call:
         result = await operations.send("stream_begin", **begin)
         if result["status"] == "run":
             end = {}
             try:
-                stopped = await _forward(operations, source, result["key"])
+                with call.running():
+                    stopped = await _forward(operations, source, result["key"])
                 if data and not stopped:
-                    end["data"] = _as_recorded(begin["name"], data())
+                    end["data"] = pack(data(), "data")
+                    unpack(end["data"], "data")
             except (Exception, asyncio.CancelledError) as error:
                 # This fails if the node has already ended the stream. The first error matters.
                 with suppress(OperationError):
                     await operations.send("stream_end", error=describe(error))
                 raise
             result = await operations.send("stream_end", **end)
-        return Streamed(result["text"], result.get("data"), result["stopped"])
+        recorded = _restore(operations, begin, result.get("data"))
+        return Streamed(result["text"], recorded, result["stopped"])
 
 
 async def _forward(

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 
 class BotmeshError(Exception):
     """The base class of this package's exceptions."""
@@ -51,13 +54,52 @@ class OperationError(BotmeshError):
 
     `code` is the handler protocol's error code, such as `invalid` or `failed`. `field` names the
     invalid field, if there is one. `retry` is false if another attempt would fail in the same way.
+
+    The exception of a failed `once` is an instance of both this class and its original class, whose
+    attributes take precedence.
     """
+
+    operation: str = "once"
+    code: str = "failed"
+    field: str | None = None
+    retry: bool = True
+    _may_retry: bool = True
+    _response: Mapping[str, Any] = {}
+    _lost_class: str | None = None
 
     def __init__(
         self, operation: str, code: str, message: str, field: str | None = None, retry: bool = True
     ) -> None:
         self.operation, self.code, self.field, self.retry = operation, code, field, retry
+        self._may_retry = retry
         super().__init__(f"{operation} failed ({code}): {message}")
+
+
+class TooLongError(OperationError):
+    """The conversation has reached a limit on its length. Return, or continue it with `enter`."""
+
+
+class ConversationEnded(BaseException):
+    """A question or wait raises this if the conversation is ending, so that cleanup code runs.
+
+    `reason` is `canceled` or `timed_out`. Calls and replies still work, but every further question
+    or wait raises this exception again. `except Exception` does not catch it.
+    """
+
+    def __init__(self, reason: str) -> None:
+        self.reason = reason
+        super().__init__(f"the conversation has ended ({reason})")
+
+
+class UnstorableResult(BaseException):
+    """A recorded call has returned, but its result cannot be stored. The call never runs again.
+
+    `except Exception` does not catch this, because the call has not failed.
+    """
+
+
+class InvalidAnswerError(BotmeshError, ValueError):
+    """Raise this from a question's `parse` function to reply with the message and ask again."""
 
 
 class NoAnswerError(BotmeshError):

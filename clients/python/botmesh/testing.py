@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import socket
 import threading
+import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 
 from ._app import App
 from ._bot import Bot
-from ._local import LocalNode, User, new_secret
+from ._local import RETRY_SECONDS, START_SECONDS, LocalNode, User, new_secret
 from ._server import Server
 from ._signature import key_of
 
@@ -45,7 +46,8 @@ class TestBot:
             listener = cleanup.enter_context(socket.socket(proto=socket.IPPROTO_TCP))
             listener.bind(("127.0.0.1", 0))
             listener.listen()
-            server = Server(App(self._bot._manifest(), self._bot._handle, key_of(secret)))
+            self._app = App(self._bot._manifest(), self._bot._handle, key_of(secret))
+            server = Server(self._app)
             thread = threading.Thread(target=server.run, args=([listener],), daemon=True)
             thread.start()
             cleanup.callback(thread.join, STOP_SECONDS)
@@ -64,6 +66,22 @@ class TestBot:
     def user(self, name: str) -> User:
         """Returns the user with this name, who has a private chat with the bot."""
         return self._users.setdefault(name, User(self._node, name))
+
+    def deploy(self, bot: Bot) -> None:
+        """Replaces the bot's code, and keeps the node with its open conversations.
+
+        If the bot's options or its list of conversations differ, this waits about five seconds,
+        until the node has requested them.
+        """
+        node, deadline = self._node, time.monotonic() + START_SECONDS
+        self._app.load(bot._manifest(), bot._handle)
+        while self._app.fetched != self._app.revision:
+            if time.monotonic() > deadline:
+                log = node.log()[-3000:]
+                raise AssertionError(
+                    f"the node did not load the new bot. Its log ends with:\n{log}"
+                )
+            time.sleep(RETRY_SECONDS)
 
     def restart(self) -> None:
         """Kills the node with SIGKILL, and starts it again with its data."""

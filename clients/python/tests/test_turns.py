@@ -252,9 +252,11 @@ class GuideTest(unittest.TestCase):
         with closing(LocalNode(f"http://127.0.0.1:{port}/bot/", secret, timeout=TIMEOUT)) as node:
             node.start()
             ann = User(node, "ann")
-            ann.says("/pay").hears("Your receipt is R-1001.")
+            ann.says("/pay").hears("That is 20 EUR.").taps("Pay")
+            ann.hears("Your receipt is R-1001.")
             ann.says("/ticket").hears("Your number is 1.")
             ann.uploads(b"four", "a.txt").hears("Your file has 4 bytes.")
             ann.says("/menu").hears("New this week").hears("What next?")
             ann.says("/refund").hears("How much?").says("0").hears("At least 1, please.")
             ann.says("5").signal("approved", True).hears("We are refunding 5 EUR.")
+            ann.says("/checkout").hears("Pay at the door instead?").signal("paid").hears("Paid.")
