@@ -133,6 +133,30 @@ groups:
             or drop them.
           runbook: docs/operate/alerts.md#botmeshdeadletters
 
+      # A rolling deploy can hold a conversation briefly.
+      - alert: BotmeshConversationsHeld
+        expr: max by (job, conversation, difference) (max_over_time(botmesh_conversations_held[1m])) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Conversation {{ $labels.conversation }} is held: {{ $labels.difference }}"
+          description: >-
+            Chats that cannot continue: {{ $value }}. Run `botmesh conversation list --held`. Deploy matching code, or
+            end or restart the conversations.
+          runbook: docs/operate/alerts.md#botmeshconversationsheld
+
+      - alert: BotmeshLeftovers
+        expr: max by (job, kind) (max_over_time(botmesh_leftovers_stored{kind=~"call|signal"}[1m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A conversation left a {{ $labels.kind }} behind"
+          description: >-
+            Leftovers of this kind: {{ $value }}. A user may have paid and received nothing. Run
+            `botmesh conversation leftovers`, resolve each case, and dismiss it.
+          runbook: docs/operate/alerts.md#botmeshleftovers
+
       - alert: BotmeshMessagesWaiting
         expr: max by (job) (botmesh_tickets_waiting) > 100
         for: 5m

@@ -8,6 +8,8 @@ use clap::{Args, Parser, Subcommand};
 use super::backup::{BackupArgs, RecoverArgs, RestoreArgs};
 use super::bench::args::Measurement;
 use super::console::ConsoleArgs;
+use super::conversation::ConversationVerb;
+use super::deploy::Deploy;
 use super::encryption::CertificatesArgs;
 use super::failure::Failure;
 use super::node_args::{CallArgs, HandlerArgs, LeaveArgs, RunArgs, TuningArgs};
@@ -77,6 +79,12 @@ pub(crate) enum Verb {
     /// List, retry or drop dead-lettered messages and undelivered replies
     #[command(subcommand)]
     Dead(Dead),
+    /// List, end or restart open conversations, and show their leftovers
+    #[command(subcommand)]
+    Conversation(ConversationVerb),
+    /// Check new code against the open conversations before you deploy it
+    #[command(subcommand)]
+    Deploy(Deploy),
     /// Check whether a node can be stopped safely (exit code 0 if so, otherwise 6)
     CanStop(CanStopArgs),
     /// Move a node's work to other nodes, and wait until it can be stopped
@@ -234,6 +242,11 @@ impl Cli {
                 args.call.layer(&mut layers)
             }
             Verb::Dead(what) => what.call().layer(&mut layers),
+            Verb::Conversation(what) => what.call().layer(&mut layers),
+            Verb::Deploy(Deploy::Check(args)) => {
+                args.call.layer(&mut layers);
+                args.handler.layer(&mut layers);
+            }
             Verb::Backup(args) => args.call.layer(&mut layers),
             Verb::Restore(args) => args.node.layer(&mut layers),
             Verb::Recover(args) => args.layer(&mut layers),

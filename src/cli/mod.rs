@@ -8,6 +8,7 @@
 //! | `chat` | Chat with the bot in the terminal. |
 //! | `up` | Start a local three-node cluster for development. |
 //! | `run` | Run one node in production. |
+//! | `deploy check` | Replay a cluster's open conversations against this build. |
 //! | `status`, `doctor`, `drain`, `backup` | Operate a running cluster. |
 //!
 //! Settings come from a TOML file, `BOTMESH_*` environment variables and flags. A subcommand that
@@ -27,7 +28,9 @@ pub(crate) mod chat;
 pub(crate) mod client;
 pub(crate) mod config_check;
 pub(crate) mod console;
+pub(crate) mod conversation;
 pub mod demo;
+pub(crate) mod deploy;
 pub(crate) mod doctor;
 pub(crate) mod encryption;
 pub(crate) mod exposure;
@@ -44,6 +47,7 @@ pub(crate) mod node_metrics;
 pub(crate) mod nodes;
 pub(crate) mod operate;
 pub(crate) mod output;
+pub(crate) mod pages;
 pub(crate) mod ports;
 pub(crate) mod providers;
 pub(crate) mod public_routes;
@@ -150,7 +154,11 @@ fn dispatch(
     json_log::set_on(config::logs_json(&layers)? || is_inherited);
     let mut settings = Settings::from_layers(&layers)?;
     let unset = config::find("log").is_some_and(|key| key.default == settings.log);
-    if matches!(cli.verb, Verb::Chat(ChatArgs { what: None, .. }) | Verb::Config(_)) && unset {
+    if matches!(
+        cli.verb,
+        Verb::Chat(ChatArgs { what: None, .. }) | Verb::Config(_) | Verb::Deploy(_)
+    ) && unset
+    {
         // What the bot says is not to be looked for among lines of the log.
         settings.log = "warn".to_owned();
     }
@@ -217,6 +225,10 @@ fn dispatch(
             call(operate::show_chat(&settings, args))
         }
         Verb::Dead(what) => call(operate::dead(&settings, what)),
+        Verb::Conversation(what) => call(conversation::run(&settings, what)),
+        Verb::Deploy(deploy::Deploy::Check(args)) => {
+            deploy::check(&settings, &layers, args, flows, program)
+        }
         Verb::CanStop(args) => call(operate::can_stop(&settings, args)),
         Verb::Drain(args) => call(nodes::drain(&settings, args)),
         Verb::Upgrade(upgrade::Upgrade::Finalize(args)) => call(upgrade::finalize(&settings, args)),

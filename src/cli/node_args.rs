@@ -55,13 +55,13 @@ pub(crate) struct RunArgs {
 #[derive(Debug, Args)]
 pub(crate) struct HandlerArgs {
     #[arg(long, value_name = "URL")]
-    handler_url: Option<String>,
+    pub(crate) handler_url: Option<String>,
     #[arg(long, value_name = "SECRET")]
     handler_secret: Option<String>,
     #[arg(long, value_name = "FILE")]
     handler_secret_file: Option<String>,
     #[arg(long, value_name = "URL")]
-    handler_turn_url: Option<String>,
+    pub(crate) handler_turn_url: Option<String>,
     /// Command that serves an HTTP handler on the port in its PORT variable, such as `python bot.py`
     #[arg(last = true, value_name = "COMMAND")]
     pub(crate) handler_command: Vec<String>,

@@ -3,6 +3,7 @@
 //! Every node knows the cluster's backlog and sees each dead letter. Only the Raft leader reports them, so that a sum
 //! over all nodes is correct (guarantee MT2).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
@@ -11,6 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::frame::Program;
 use crate::config::Settings;
 use crate::group::{Group, look};
+use crate::http::console::census::Census;
 use crate::http::metrics::Text;
 use crate::machine::LEVEL;
 use crate::machine::backlog::Backlog;
@@ -27,6 +29,7 @@ pub(crate) struct NodeMetrics {
     program_version: String,
     disk_low_water: u64,
     dead_lettered: Counter,
+    pub(crate) census: Arc<Census>,
     _counting: AbortOnDropHandle<()>,
 }
 
@@ -40,6 +43,7 @@ impl NodeMetrics {
             program_version: program.version.clone().unwrap_or_default(),
             disk_low_water: settings.disk_low_water,
             dead_lettered,
+            census: Census::start(node),
             _counting: AbortOnDropHandle::new(counting),
         }
     }
@@ -76,6 +80,7 @@ impl NodeMetrics {
             backlog.next_timer_ms.map_or(0, |due| self.node.time_ms().saturating_sub(due));
         let help = "How long the earliest stored timer has been due; 0 except on the Raft leader";
         text.gauge("botmesh_timer_overdue_seconds", help, late_ms / 1_000);
+        self.census.measure(text, role == Role::Leader);
     }
 }
 

@@ -13,7 +13,7 @@ use super::node_args::{CallArgs, HandlerArgs};
 use super::output::{clear_screen, escape_line, program, say};
 use super::status::{describe, table};
 use super::stored_files;
-use crate::bot::ChatStatus;
+use crate::bot::{ChatStatus, ConversationStatus};
 use crate::config::Settings;
 
 /// `dead`.
@@ -69,7 +69,7 @@ struct Reply {
     at_ms: u64,
 }
 
-fn time(at_ms: Option<u64>) -> String {
+pub(super) fn time(at_ms: Option<u64>) -> String {
     let time = at_ms.and_then(|ms| jiff::Timestamp::from_second((ms / 1000).cast_signed()).ok());
     time.map_or("-".to_owned(), |time| time.to_string())
 }
@@ -181,6 +181,10 @@ pub(crate) async fn show_chat(settings: &Settings, args: &ShowArgs) -> Result<St
         None => "free".to_owned(),
     };
     let conversation = match &status.conversation {
+        // The conversation of an HTTP handler has no steps. An older node reports no name.
+        Some(one) if !one.name.is_empty() && one.name != one.flow => {
+            escape_line(&one.name) + if one.question.is_some() { ", waiting" } else { "" }
+        }
         Some(one) if one.question.is_some() => {
             format!("{}, waiting in step {}", one.flow, one.step)
         }
@@ -194,6 +198,7 @@ pub(crate) async fn show_chat(settings: &Settings, args: &ShowArgs) -> Result<St
     if status.with_person {
         text += "              handed off to a human\n";
     }
+    text.extend(status.conversation.as_ref().map(conversation_details));
     text += &format!(
         "replies       {} to be sent, {} undelivered\n",
         status.unsent.len(),
@@ -204,7 +209,34 @@ pub(crate) async fn show_chat(settings: &Settings, args: &ShowArgs) -> Result<St
         let (letters, program) = (letters.join(", "), program());
         text += &format!("dead letters  {letters} (retry with `{program} dead retry ID`)\n");
     }
+    if !status.leftovers.is_empty() {
+        let (count, program) = (status.leftovers.len(), program());
+        text +=
+            &format!("leftovers     {count} (see `{program} conversation leftovers --chat KEY`)\n");
+    }
     Ok(text)
+}
+
+fn conversation_details(status: &ConversationStatus) -> String {
+    const LISTED_MAX: usize = 20;
+    let line = |title: &str, text: &str| format!("{title:<13} {}\n", escape_line(text));
+    let mut text = String::new();
+    if let Some(hold) = &status.held {
+        text += &line("held", &format!("since {}: {}", time(Some(hold.since_ms)), hold.why));
+        text.extend(hold.answer.iter().map(|id| line("kept answer", &format!("message {id}"))));
+    }
+    let calls = status.calls.iter().map(|call| format!("{} ({})", call.name, call.state));
+    for (title, mut items) in
+        [("calls", calls.collect::<Vec<_>>()), ("signals", status.signals.clone())]
+    {
+        if let earlier @ 1.. = items.len().saturating_sub(LISTED_MAX) {
+            items.splice(..earlier, [format!("{earlier} earlier (see --json)")]);
+        }
+        if !items.is_empty() {
+            text += &line(title, &items.join(", "));
+        }
+    }
+    text
 }
 
 /// `can-stop`.

@@ -305,6 +305,7 @@ impl Parts {
         let (cluster, _) = local(&ports.cluster)?;
         let doors = http::descriptors::Doors::new();
         let metrics = NodeMetrics::new(&node, settings, &program);
+        let census = metrics.census.clone();
         let health =
             Arc::new(Health::new(node.clone(), doors.clone(), program.handler.clone(), metrics));
         let backups = backup_schedule::options(settings, layers)?;
@@ -319,6 +320,7 @@ impl Parts {
             secret.clone(),
             std::env::args_os().any(|argument| argument == UNDER_UP),
         )
+        .with_census(census)
         .watching_backups(backups)
         .describing(status::describer(&program, settings.witness));
         let bots = (!settings.witness).then(|| operated.clone());
@@ -328,6 +330,7 @@ impl Parts {
             routes: node
                 .router()
                 .merge(http::operate::router(operated.clone()))
+                .merge(http::conversations::router(operated.clone()))
                 .merge(drains.router())
                 .merge(exposure.router())
                 .merge(status::router(&program, settings.witness))

@@ -23,6 +23,7 @@
 pub mod cluster;
 pub mod connection_slots;
 pub mod console;
+pub(crate) mod conversations;
 pub mod coordination;
 pub mod descriptors;
 pub mod drain;

@@ -69,7 +69,7 @@ impl IntoResponse for Problem {
     }
 }
 
-fn unread(error: impl std::fmt::Display) -> Problem {
+pub(super) fn unread(error: impl std::fmt::Display) -> Problem {
     Problem(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error.to_string())
 }
 

@@ -1,6 +1,7 @@
 //! The console's routes on real nodes. `tests/bot/webchat/console.rs` tests the page in a browser.
 
 mod chats;
+mod conversations;
 mod faults;
 mod read_only;
 

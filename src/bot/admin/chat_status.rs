@@ -2,11 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::bot::conversation::checkpoint::{Checkpoint, row};
+use super::{conversations, reasons};
+use crate::bot::conversation::checkpoint::Checkpoint;
+use crate::bot::conversation::operator::{CallStatus, StartedCall};
 use crate::bot::handle::BotHandle;
 use crate::provider::{Body, room};
 use crate::store::row_kinds::HANDOFFS;
-use crate::store::{Consistency, StoreError};
+use crate::store::{Consistency, Store, StoreError};
 use crate::types::{ChatKey, TicketId};
 
 /// The most undelivered replies that a status names.
@@ -33,6 +35,10 @@ pub struct ChatStatus {
     /// The ids of the replies that could not be delivered.
     #[serde(default)]
     pub undelivered: Vec<String>,
+    /// The ids of up to 100 leftovers, which hold the calls, signals and messages that the chat's
+    /// conversations could not use.
+    #[serde(default)]
+    pub leftovers: Vec<String>,
 }
 
 /// The position of a conversation in its flow.
@@ -46,6 +52,76 @@ pub struct ConversationStatus {
     /// The zero-based index, within the step, of the question that is waiting for an answer.
     #[serde(default)]
     pub question: Option<u32>,
+    /// The name that the author gave to the conversation. It differs from `flow` for an HTTP handler.
+    #[serde(default)]
+    pub name: String,
+    /// The hold, if the current code cannot continue the conversation.
+    #[serde(default)]
+    pub held: Option<HoldStatus>,
+    /// The recorded calls that the current step has started.
+    #[serde(default)]
+    pub calls: Vec<CallSummary>,
+    /// The names of the signals that the current step has received, followed by the pending ones.
+    #[serde(default)]
+    pub signals: Vec<String>,
+}
+
+/// Why and since when a conversation is held.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HoldStatus {
+    /// The difference between the code and the stored history, without the text of any error.
+    pub why: String,
+    /// The start of the hold, in milliseconds since the Unix epoch.
+    pub since_ms: u64,
+    /// The id of the message that will answer the open question when the conversation continues.
+    pub answer: Option<String>,
+}
+
+/// A started call, without its input or result.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct CallSummary {
+    /// The call's name.
+    pub name: String,
+    /// `succeeded`, `failed`, or `outcome unknown` if the call is running or may have taken effect.
+    pub state: String,
+}
+
+/// Describes the outcome of a call for an operator.
+pub(crate) fn outcome_of(call: &StartedCall) -> &'static str {
+    match call.status {
+        CallStatus::Unknown => "outcome unknown",
+        CallStatus::Succeeded => "succeeded",
+        CallStatus::Failed => "failed",
+    }
+}
+
+impl CallSummary {
+    pub(crate) fn of(call: StartedCall) -> Self {
+        Self { state: outcome_of(&call).to_owned(), name: call.name }
+    }
+}
+
+impl ConversationStatus {
+    /// Describes a chat's checkpoint. Needs no quorum.
+    pub(crate) async fn read(
+        store: &dyn Store,
+        chat: &ChatKey,
+        mut stored: Checkpoint,
+    ) -> Result<Self, StoreError> {
+        let held = stored.held.take().map(|hold| HoldStatus {
+            why: reasons::without_error(&hold.why).to_owned(),
+            since_ms: hold.since_ms,
+            answer: hold.answer.map(|answer| answer.id),
+        });
+        let (flow, step) = (stored.flow.clone(), stored.step.clone());
+        let (name, question) = (stored.name().to_owned(), stored.waits.map(|waits| waits.question));
+        let (calls, signals) = conversations::calls_and_signals(store, chat, stored).await?;
+        let calls = calls.into_iter().map(CallSummary::of).collect();
+        let signals = signals.into_iter().map(|signal| signal.name).collect();
+        Ok(Self { flow, step, question, name, held, calls, signals })
+    }
 }
 
 impl BotHandle {
@@ -53,13 +129,12 @@ impl BotHandle {
     /// [`BotHandle::export`] for that.
     pub async fn chat_status(&self, chat: &ChatKey) -> Result<ChatStatus, StoreError> {
         let store = &self.services.store;
-        let found = store.read(&row(chat), Consistency::Linearizable).await?;
-        let checkpoint = found.and_then(|row| Checkpoint::decode(&row.value).ok());
-        let conversation = checkpoint.map(|checkpoint| ConversationStatus {
-            question: checkpoint.waits.map(|waits| waits.question),
-            flow: checkpoint.flow,
-            step: checkpoint.step,
-        });
+        let conversation =
+            match conversations::read(&**store, chat, Consistency::Linearizable).await? {
+                Some(stored) => Some(ConversationStatus::read(&**store, chat, stored).await?),
+                None => None,
+            };
+        let (leftovers, _) = conversations::leftovers(&**store, Some(chat), None).await?;
         let with_person =
             store.read(&HANDOFFS.of(chat), Consistency::Linearizable).await?.is_some();
         let (room, mut after, mut unsent) = (room(chat), 0, Vec::new());
@@ -87,6 +162,7 @@ impl BotHandle {
             unsent,
             dead_letters: letters.map(|letter| letter.ticket).collect(),
             undelivered,
+            leftovers: leftovers.into_iter().map(|(id, _)| id).collect(),
             chat: key,
         })
     }

@@ -3,13 +3,19 @@
 //! | file | job |
 //! |---|---|
 //! | `chat_status` | how a chat stands, for operators |
+//! | `conversations` | lists conversations and leftovers, and sends commands |
+//! | `copy` | copies a conversation's rows for a deploy check |
 //! | `handoff` | starts and ends a human handoff |
+//! | `reasons` | removes user data from the reason for a hold |
 //! | `replica_report` | what only this replica knows, for the console |
 //! | `signal` | sends a signal to a conversation |
 //! | `undelivered` | lists, resends and deletes undelivered replies |
 
 pub(crate) mod chat_status;
+pub(crate) mod conversations;
+pub(crate) mod copy;
 mod handoff;
+pub(crate) mod reasons;
 pub(crate) mod replica_report;
 pub(crate) mod signal;
 mod undelivered;

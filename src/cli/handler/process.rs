@@ -57,6 +57,8 @@ pub(crate) enum Mode {
     Up,
     /// Like `Up`, but the output goes to stderr, because stdout has the chat or a report.
     Quiet,
+    /// `deploy check`: like `Quiet`, but `BOTMESH_DEPLOY_CHECK` is set.
+    DeployCheck,
     /// `run`: a command that fails must not cost the cluster a voter, so it is restarted even if it has never
     /// listened. It inherits stdout and stderr, unless its output has to be converted to JSON.
     Node,
@@ -263,6 +265,9 @@ impl Runner {
         // Python would hold back the output of `print`, because it is not a terminal.
         if std::env::var_os("PYTHONUNBUFFERED").is_none() {
             command.env("PYTHONUNBUFFERED", "1");
+        }
+        if *mode == Mode::DeployCheck {
+            command.env("BOTMESH_DEPLOY_CHECK", "1");
         }
         group.add(command.as_std_mut());
         let child = command.spawn().map_err(|error| cannot_start(program, &error))?;

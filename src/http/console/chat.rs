@@ -12,17 +12,21 @@ use super::problems::{held_replies, hold_cause};
 use super::reports::Reports;
 use super::state::{Console, Params};
 use super::stored::Stored;
+use crate::bot::ConversationStatus;
+use crate::bot::calls::failure::Effect;
 use crate::bot::calls::record::{self, Outcome};
 use crate::bot::conversation::checkpoint::{self, Checkpoint};
 use crate::bot::conversation::log::Awaited;
 use crate::group::fetch;
 use crate::http::operate::Problem;
+use crate::store::GroupStore;
 use crate::store::row_kinds::{CALLS, CHAT_STATE, DEADLINES, HANDOFFS};
 use crate::types::{ChatKey, Incarnation, hidden};
 
 /// The entries of each list.
 const LISTED_MAX: usize = 20;
 const CALLS_MAX: usize = 100;
+const LEFTOVERS_MAX: usize = 100;
 const OUTBOX_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Serialize)]
@@ -47,6 +51,7 @@ pub(super) async fn show(
     let mut shown = json!(facts);
     shown["diagnosis"] = json!(diagnose(&chat, &facts, &reports));
     shown["calls"] = json!(calls);
+    shown["leftovers"] = json!(stored.leftovers_of(&chat, LEFTOVERS_MAX).await);
     shown["unsent"] = json!(unsent);
     shown["unsent_reason"] = json!(held_replies(&reports).first().map(|held| hold_cause(held).1));
     shown["events"] = json!(reports.events());
@@ -80,10 +85,14 @@ async fn read_facts(stored: Stored<'_>, chat: &ChatKey, reports: &Reports) -> Ch
         dead_letters.push(stored.with_cause(letter).await);
     }
     let (undelivered, has_all_undelivered) = stored.undelivered_of(chat).await;
+    let conversation = match row {
+        Some(row) => Some(conversation(stored, chat, &row.value).await),
+        None => None,
+    };
     ChatFacts {
         now_ms,
         is_known,
-        conversation: row.map(|row| conversation(&row.value)),
+        conversation,
         timer_ms: stored.json(DEADLINES.of(chat)).await,
         is_handed_off: stored.row(HANDOFFS.of(chat)).await.is_some(),
         queue_length,
@@ -103,20 +112,27 @@ fn replica_name(reports: &Reports, session: Incarnation) -> Option<String> {
     Some(node.map_or(&session.replica, |node| &node.name).clone())
 }
 
-fn conversation(stored: &[u8]) -> Conversation {
-    let Ok(checkpoint) = Checkpoint::decode(stored) else {
-        return Conversation { flow: "(unreadable)".to_owned(), step: None, waits_for: None };
+async fn conversation(stored: Stored<'_>, chat: &ChatKey, row: &[u8]) -> Conversation {
+    let named = |flow: String| Conversation { name: flow.clone(), flow, ..Conversation::default() };
+    let Ok(checkpoint) = Checkpoint::decode(row) else {
+        return named("(unreadable)".to_owned());
     };
     // A stub is written once, so its step is out of date.
     if checkpoint.stub.is_some() {
-        return Conversation { flow: checkpoint.flow, step: None, waits_for: None };
+        return named(checkpoint.flow);
     }
     let waits_for = match checkpoint.awaited() {
         Some(Awaited::Sleep) => Some("the end of a sleep".to_owned()),
         Some(Awaited::Signal(name)) => Some(format!("the signal \"{name}\"")),
         _ => checkpoint.waits.map(|_| "the user's answer".to_owned()),
     };
-    Conversation { flow: checkpoint.flow, step: Some(checkpoint.step), waits_for }
+    let store = GroupStore::new(stored.node.as_group(), stored.prefix.clone());
+    match ConversationStatus::read(&store, chat, checkpoint).await {
+        Ok(ConversationStatus { name, flow, step, held, signals, .. }) => {
+            Conversation { name, flow, step: Some(step), waits_for, held, signals }
+        }
+        Err(_) => named("(unreadable)".to_owned()),
+    }
 }
 
 /// Returns the latest stored calls, followed by the running ones.
@@ -133,9 +149,11 @@ async fn calls(stored: Stored<'_>, chat: &ChatKey, reports: &Reports) -> Vec<Sho
     });
     let running: Vec<ShownCall> = running.collect();
     let recorded = records.into_iter().filter_map(|record| {
+        let is_declined = record.error.is_some_and(|error| error.effect == Effect::Nothing);
         let state = match record.outcome {
             Outcome::Begun if running.iter().any(|call| call.name == record.name) => return None,
             Outcome::Begun => "outcome unknown",
+            Outcome::Done { .. } if is_declined => "failed",
             Outcome::Done { .. } => "done",
             Outcome::Failed { .. } => "failed",
             Outcome::Updated(_) => return None,

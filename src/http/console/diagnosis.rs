@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::problems::{self, Finding, count, duration};
 use super::reports::{Call, Reports};
 use super::stored::{DeadMessage, DeadReply};
+use crate::bot::HoldStatus;
 use crate::types::{ChatKey, TicketId};
 
 /// The stored state of a chat.
@@ -28,12 +29,15 @@ pub(super) struct ChatFacts {
     pub(super) has_all_undelivered: bool,
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub(super) struct Conversation {
+    pub(super) name: String,
     pub(super) flow: String,
     /// `None` if only the replica that runs the conversation knows it.
     pub(super) step: Option<String>,
     pub(super) waits_for: Option<String>,
+    pub(super) held: Option<HoldStatus>,
+    pub(super) signals: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -50,6 +54,7 @@ pub(super) fn diagnose(chat: &ChatKey, facts: &ChatFacts, reports: &Reports) -> 
         .or_else(|| blocked_message(facts, reports))
         .or_else(|| held_reply(facts, reports))
         .or_else(provider_down)
+        .or_else(|| held_conversation(facts))
         .or_else(|| in_progress(facts))
         .or_else(|| handoff(facts))
         .or_else(|| abandoned(facts))
@@ -71,6 +76,12 @@ fn held_reply(facts: &ChatFacts, reports: &Reports) -> Option<Finding> {
     let replies = count(facts.unsent_count.max(1), "reply has", "replies have");
     let ((code, cause), waited) = (problems::hold_cause(&held), duration(held.waited_ms));
     Some(Finding::new(code, format!("{replies} been waiting for {waited} because {cause}")))
+}
+
+fn held_conversation(facts: &ChatFacts) -> Option<Finding> {
+    let Conversation { name, held, .. } = facts.conversation.as_ref()?;
+    let text = format!("Conversation {name} is held: {}", held.as_ref()?.why);
+    Some(Finding::new("conversation_held", text))
 }
 
 fn in_progress(facts: &ChatFacts) -> Option<Finding> {
@@ -113,7 +124,10 @@ fn abandoned(facts: &ChatFacts) -> Option<Finding> {
 
 fn at_rest(facts: &ChatFacts) -> Finding {
     match &facts.conversation {
-        Some(Conversation { flow, step: Some(step), waits_for: Some(awaited) }) => {
+        Some(Conversation { name, flow, waits_for: Some(awaited), .. }) if name != flow => {
+            Finding::new("waiting", format!("Conversation {name} is waiting for {awaited}"))
+        }
+        Some(Conversation { flow, step: Some(step), waits_for: Some(awaited), .. }) => {
             Finding::new("waiting", format!("Step {step} of flow {flow} is waiting for {awaited}"))
         }
         _ if facts.is_known => Finding::new(

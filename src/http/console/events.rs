@@ -6,6 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::bot::admin::reasons;
 use crate::bot::recent_failures::{describe, wall_ms};
 use crate::bot::{Bot, Event, HandoverOutcome};
 use crate::coordinator::error::LostReason;
@@ -91,6 +92,9 @@ fn in_words(event: &Event) -> Option<(String, Option<String>)> {
         }
         Event::MessageUnhandled { key, flow, .. } => {
             (format!("a message was ignored because the flow {flow} had no open question"), of(key))
+        }
+        Event::ConversationHeld { key, name, why, .. } => {
+            (format!("conversation {name} is held: {}", reasons::without_error(why)), of(key))
         }
         Event::JobGivenUp { id, .. } => (format!("this run of job {id} was abandoned"), None),
         Event::Error { key, error } => (format!("error: {}", describe(error, None)), key.clone()),

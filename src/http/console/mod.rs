@@ -17,6 +17,7 @@
 
 pub(super) mod access;
 pub(super) mod assets;
+pub(crate) mod census;
 mod chat;
 mod diagnosis;
 mod events;

@@ -35,7 +35,10 @@ pub(super) async fn show(
     for (ago, minute) in reports.available().flat_map(|(_, report)| &report.activity) {
         activity.entry(*ago).or_default().add(*minute);
     }
-    let problems = all_problems(&reports, stored).await;
+    let mut problems = all_problems(&reports, stored).await;
+    let census =
+        namespace.as_ref().and_then(|prefix| console.census().of(prefix)).unwrap_or_default();
+    problems.extend(problems::conversations(&census));
     Json(json!({
         "problems": problems,
         "gaps": reports.gaps(),
@@ -49,6 +52,7 @@ pub(super) async fn show(
         "leads": status.leads,
         "turns": status.turns,
         "chats": stored.and_then(busiest_chats),
+        "conversations": *census,
         "activity": activity,
         "events": reports.events(),
         "dead_version": stored.map(dead_version),

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use super::census::Summary;
 use super::reports::{Call, Reports};
 use crate::bot::recent_failures::Failure;
 use crate::bot::services::backlog::{HeldReplies, Hold, LATE};
@@ -232,6 +233,27 @@ pub(super) fn failing_messages(
         Finding::new("handler_failing", text).about(chat.as_deref())
     });
     first_few(findings.collect())
+}
+
+/// Returns the held conversations, and the leftovers that have a call or a signal.
+pub(super) fn conversations(census: &Summary) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for ((name, difference), (held, chat)) in &census.groups {
+        let chats = count(*held, "chat", "chats");
+        let text = format!("Conversation {name} is held in {chats}: {difference}");
+        found.push(Finding::new("conversation_held", text).about(Some(chat)));
+    }
+    let [calls, signals, _] = census.items.map(|items| items as u64);
+    if calls + signals > 0 {
+        let text = format!(
+            "Conversations have left {} and {} behind; `conversation leftovers` lists them",
+            count(calls, "started call", "started calls"),
+            count(signals, "signal", "signals")
+        );
+        let chat = census.leftovers.first().map(|first| first.chat.as_str());
+        found.push(Finding::new("leftovers", text).about(chat));
+    }
+    found
 }
 
 fn first_few(mut findings: Vec<Finding>) -> Vec<Finding> {

@@ -1,11 +1,12 @@
 //! The state that the console's routes share, and their query parameters.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use axum::http::StatusCode;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
+use super::census::Census;
 use super::events::EventLog;
 use super::pass::Used;
 use crate::group::look;
@@ -30,6 +31,7 @@ pub struct Console {
     pub(super) may_kill: bool,
     pub(super) describe: Describer,
     pub(super) backups: Option<Arc<Schedule>>,
+    census: Arc<OnceLock<Arc<Census>>>,
     /// One scan runs at a time, so searches occupy at most one core.
     pub(super) scans: Arc<Semaphore>,
 }
@@ -49,6 +51,7 @@ impl Console {
             events: EventLog::default(),
             describe: Arc::new(|| Value::Null),
             backups: None,
+            census: Arc::default(),
             scans: Arc::new(Semaphore::new(1)),
             secret,
             node,
@@ -65,6 +68,15 @@ impl Console {
     /// Sets the backup schedule whose failures the console shows.
     pub(crate) fn watching_backups(self, backups: Option<Arc<Schedule>>) -> Self {
         Self { backups, ..self }
+    }
+
+    /// Shares the node's counts of held conversations and leftovers.
+    pub(crate) fn with_census(self, census: Arc<Census>) -> Self {
+        Self { census: Arc::new(census.into()), ..self }
+    }
+
+    pub(super) fn census(&self) -> &Census {
+        self.census.get_or_init(|| Census::start(&self.node))
     }
 
     /// Returns the namespace to show. A witness has no bot, and shows that of the oldest replica.

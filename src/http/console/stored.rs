@@ -1,15 +1,17 @@
-//! Reads dead letters and undelivered replies from this node's copy of the state, without a quorum.
+//! Reads dead letters, leftovers and undelivered replies from this node's copy of the state, without a quorum.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::bot::Undelivered;
+use crate::bot::admin::reasons;
+use crate::bot::conversation::operator::Leftover;
 use crate::bot::services::dead_causes::{self, DeadCause};
+use crate::bot::{CallSummary, Undelivered};
 use crate::group::{fetch, look};
 use crate::machine::{self, DeadLetter, Machine, Row};
 use crate::raft::Node;
 use crate::store::RowKey;
-use crate::store::row_kinds::{RowKind, UNDELIVERED};
+use crate::store::row_kinds::{LEFTOVERS, RowKind, UNDELIVERED, name_of};
 use crate::types::{ChatKey, Prefix, Revision, TicketId};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -40,6 +42,18 @@ pub(super) struct DeadReply {
     pub(super) why: String,
 }
 
+/// A leftover without its texts, values and results.
+#[derive(Debug, Serialize)]
+pub(super) struct ShownLeftover {
+    pub(super) chat: String,
+    name: String,
+    pub(super) at_ms: u64,
+    why: String,
+    pub(super) calls: Vec<CallSummary>,
+    pub(super) signals: Vec<String>,
+    pub(super) messages: usize,
+}
+
 impl Stored<'_> {
     pub(super) fn look<T>(self, read: impl FnOnce(&Machine) -> T) -> T {
         look(self.node, read)
@@ -63,6 +77,31 @@ impl Stored<'_> {
         let (after, stem) = (self.key(kind.row(after)), kind.prefix());
         let keys = self.look(|machine| machine.row_keys(&after, stem, limit)).into_iter();
         keys.map(|(mut key, revision)| (key.split_off(stem.len()), revision)).collect()
+    }
+
+    pub(super) async fn leftover(self, key: &str) -> Option<ShownLeftover> {
+        let found: Leftover = self.json(LEFTOVERS.row(key)).await?;
+        Some(ShownLeftover {
+            chat: found.chat,
+            name: found.name,
+            at_ms: found.at_ms,
+            why: reasons::without_error(&found.why).to_owned(),
+            calls: found.calls.into_iter().map(CallSummary::of).collect(),
+            signals: found.signals.into_iter().map(|signal| signal.name).collect(),
+            messages: found.messages.len(),
+        })
+    }
+
+    /// Returns up to `limit` of a chat's leftovers, newest first.
+    pub(super) async fn leftovers_of(self, chat: &ChatKey, limit: usize) -> Vec<ShownLeftover> {
+        let (stem, mut found) = (name_of(chat) + ":", Vec::new());
+        for (key, _) in self.keys(LEFTOVERS, &stem, limit) {
+            if key.starts_with(&stem) {
+                found.extend(self.leftover(&key).await);
+            }
+        }
+        found.sort_by_key(|leftover| std::cmp::Reverse(leftover.at_ms));
+        found
     }
 
     /// Returns the dead letters, oldest first.

@@ -25,6 +25,7 @@ const STATUS_404: &str = r#"public_http_responses_total{status="404"}"#;
 const STATUS_503: &str = r#"public_http_responses_total{status="503"}"#;
 const EXPIRED: &str = r#"lease_lost_total{reason="expired"}"#;
 const REFUSED: &str = r#"connections_refused_total{listener="public"}"#;
+const HELD: &str = r#"conversations_held{conversation="pay",difference="a sleep has changed"}"#;
 const BACKUP: &str = "backup_last_success_timestamp_seconds";
 
 /// The series of a healthy cluster, in which all others are 0: the first value on n1 and on the other nodes, and the increase per
@@ -71,6 +72,9 @@ const CASES: &[(u64, &str, &[Change])] = &[
     // The step timeout cancels the call, and its retry starts from zero.
     (75, "RecordedCallStuck", &[(CALL, 1, "0 15 30 45 0 15")]),
     (15, "DeadLetters", &[("dead_letters_stored", 1, "1")]),
+    (135, "ConversationsHeld", &[(HELD, 1, "new 1")]),
+    (15, "Leftovers", &[(r#"leftovers_stored{kind="call"}"#, 1, "1")]),
+    (15, "Leftovers", &[(r#"leftovers_stored{kind="signal"}"#, 1, "1")]),
     (315, "MessagesWaiting", &[("tickets_waiting", 3, "200+10")]),
     (150, "TimersLate", &[("timer_overdue_seconds", 1, "0+15")]),
     (15, "JobsAbandoned", &[("jobs_given_up_total", 1, "1")]),
@@ -103,6 +107,7 @@ const CASES: &[(u64, &str, &[Change])] = &[
     (86_640, "UpgradePending", &[("upgrade_pending", 3, "1")]),
     // The remaining cases are harmless, and no alert may fire at any time.
     (900, "", &[]),
+    (300, "", &[(HELD, 1, "1 1 0"), (r#"leftovers_stored{kind="message"}"#, 1, "1")]),
     (300, "", &[(ERRORS, 1, "1 1 1 2")]),
     (300, "", &[(LIMITED, 1, "1+3"), (LIMIT_WAIT, 1, "1"), (OLDEST_REPLY, 1, "1")]),
     (300, "", &[(FAILING, 1, "1"), (OLDEST_REPLY, 1, "1")]),

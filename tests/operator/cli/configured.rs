@@ -71,6 +71,7 @@ fn main() -> ExitCode {
             let coordination = options(own_coordination()).durability(Durability::Off);
             with_own_store(builder).coordination(coordination.turn_wait(Duration::ZERO))
         }),
+        "demo" => botmesh::run(botmesh::cli::demo::flows),
         "store" => app.run(with_own_store),
         "coordination" => app.run(|builder| bot(builder).coordination(own_coordination())),
         "coordinator" => app.coordination(|_| own_coordination()).run(bot),

@@ -20,7 +20,7 @@ const ALLOWED: [&str; 9] = [
     "/console/reminders?key=demo:ann",
     "/console/state",
 ];
-const FORBIDDEN: [(Method, &str); 16] = [
+const FORBIDDEN: [(Method, &str); 21] = [
     (Method::GET, "/bot/chat?key=demo:ann&all=1"),
     (Method::GET, "/bot/chat?%61ll&key=demo:ann"),
     (Method::GET, "/cluster/backup"),
@@ -30,6 +30,11 @@ const FORBIDDEN: [(Method, &str); 16] = [
     (Method::GET, "/v1/demo/checkpoints/demo:ann"),
     (Method::POST, "/v1/demo/sessions"),
     (Method::POST, "/bot/dead"),
+    (Method::GET, "/bot/conversations"),
+    (Method::POST, "/bot/conversations"),
+    (Method::GET, "/bot/conversations/rows"),
+    (Method::GET, "/bot/leftovers"),
+    (Method::POST, "/bot/leftovers"),
     (Method::POST, "/console/kill"),
     (Method::POST, "/cluster/yield-leader"),
     (Method::POST, "/cluster/drain"),

@@ -1,7 +1,7 @@
 // A chat's page.
 
 import { get } from './api.js';
-import { byId, deadTable, duration, eventList, replace, sentences, setText, table, time } from './dom.js';
+import { byId, deadTable, duration, eventList, leftoverTable, replace, sentences, setText, table, time } from './dom.js';
 
 const HEALTHY = ['idle', 'waiting', 'handling', 'sending', 'handed_off'];
 const REMINDERS_MAX = 50;
@@ -50,9 +50,16 @@ export function openChat(key, isCurrent) {
     showDiagnosis(diagnosis.text, !HEALTHY.includes(diagnosis.code));
     sentences('chat-gaps', chat.gaps);
     const waitsFor = chat.is_handed_off ? 'the end of the handoff' : conversation?.waits_for ?? '–';
-    table('conversation', ['Flow', 'Step', 'Waits for'],
-      conversation ? [[conversation.flow, conversation.step ?? 'not stored', waitsFor]] : [],
+    table('conversation', ['Name', 'Step', 'Waits for'],
+      conversation ? [[conversation.name, conversation.step ?? 'not stored', waitsFor]] : [],
       chat.is_handed_off ? 'Handed off to a human' : 'No conversation');
+    const { held, signals } = conversation ?? {};
+    sentences('conversation-notes', [
+      held && `Held since ${new Date(held.since_ms).toLocaleString()}: ${held.why}`,
+      held?.answer && `Message ${held.answer} is kept as the answer.`,
+      signals?.length && `Signals received: ${signals.join(', ')}`,
+    ].filter(Boolean));
+    leftoverTable('chat-leftovers', chat.leftovers);
     const queue = chat.queue.map((one) => [one.ticket, one.is_running ? 'running' : 'waiting', one.replica ?? '–', one.failed_attempts]);
     table('queue', ['Ticket', 'State', 'Node', 'Failures'], withRest(queue, chat.queue_length), 'No messages are waiting');
     const unsent = chat.unsent.map((id, place) => [id, place ? 'behind the first reply' : chat.unsent_reason ?? 'no error reported']);

@@ -106,6 +106,16 @@ export function actionButton({ text, label, question, path, body }) {
   return made;
 }
 
+export function leftoverTable(id, leftovers) {
+  const contents = ({ calls, signals, messages }) => [
+    ...calls.map((call) => `call “${call.name}” (${call.state})`),
+    ...signals.map((name) => `signal “${name}”`),
+    ...(messages ? [`${messages} message${messages === 1 ? '' : 's'}`] : []),
+  ].join(', ');
+  const row = (one) => [chatLink(one.chat), one.name || '–', time(one.at_ms), contents(one), one.why];
+  table(id, ['Chat', 'Conversation', 'Time', 'Contents', 'Reason'], leftovers.map(row), 'No leftovers');
+}
+
 // Fills a table with dead letters and undelivered replies, newest first.
 export function deadTable(id, { messages, replies }, canResolve) {
   const actions = (kind, letterId, chat) => {

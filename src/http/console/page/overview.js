@@ -2,7 +2,7 @@
 
 import { request } from './api.js';
 import { drawChart } from './chart.js';
-import { actionButton, byId, chatLink, deadTable, duration, element, eventList, replace, sentences, setText, table } from './dom.js';
+import { actionButton, byId, chatLink, deadTable, duration, element, eventList, leftoverTable, replace, sentences, setText, table, time } from './dom.js';
 
 const EVENTS_MAX = 100;
 // Changes of the membership that this page has observed, newest first.
@@ -110,6 +110,15 @@ async function showDead(overview) {
   isLoadingDead = false;
 }
 
+function showConversations({ held, held_count, leftovers, leftover_count }) {
+  const note = (listed, total, command) => total > listed.length ? `${listed.length} of ${total} are listed. Run \`botmesh conversation ${command}\` for all of them.` : '';
+  const row = (one) => [chatLink(one.chat), one.name, time(one.since_ms), one.why];
+  table('held', ['Chat', 'Conversation', 'Since', 'Difference'], held.map(row), 'No held conversations');
+  setText('held-note', note(held, held_count, 'list --held'));
+  leftoverTable('leftovers', leftovers);
+  setText('leftovers-note', note(leftovers, leftover_count, 'leftovers'));
+}
+
 export function showOverview(overview) {
   const { nodes, sessions, leads, chats } = overview;
   const nodeOf = (session) => nodes.find((node) => node.id === session.node_id)?.name ?? session.replica;
@@ -121,6 +130,7 @@ export function showOverview(overview) {
   showNodes(overview);
   showCharts(overview);
   showDead(overview);
+  showConversations(overview.conversations);
   eventList('events', [...observed, ...overview.events].sort((a, b) => b.at_ms - a.at_ms).slice(0, EVENTS_MAX), true);
   table('chats', ['Chat', 'Handled by', 'Waiting'], (chats ?? []).map((one) => [chatLink(one.chat), holder(one.holder), one.waiting]),
     chats || !overview.turns.held ? 'No active chats' : 'Too many messages are waiting to rank the chats');
