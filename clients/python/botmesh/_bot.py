@@ -13,7 +13,7 @@ from ._content import MediaKind, Sendable, content_json
 from ._context import Context
 from ._conversation import Conversation
 from ._exceptions import Declared, ErrorTypes
-from ._json import Duration, check, milliseconds, present
+from ._json import STATE_BYTES_MAX, Duration, check, check_stored, milliseconds, present
 from ._operations import Mismatch, Operations
 from ._signature import key_of
 from .errors import NoRetry
@@ -227,7 +227,7 @@ class Bot:
         has_state = ctx.state or request.get("state") is not None
         return present(
             say=None if last is None else content_json(last),
-            state=check(ctx.state, "state") if has_state else None,
+            state=check_stored(ctx.state, "state", STATE_BYTES_MAX) if has_state else None,
             enter=check(ctx._entered, "enter"),
             replayed=ctx._operations.transcript.used or None,
         )

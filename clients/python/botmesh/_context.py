@@ -12,7 +12,7 @@ from typing import Any, Literal, TypeVar, overload
 from . import _recorded
 from ._content import Sendable, content_json
 from ._exceptions import Declared, ErrorTypes
-from ._json import Duration, check, milliseconds, present
+from ._json import Duration, check, check_stored, milliseconds, present
 from ._message import File, Message, PastMessage, message_from, past_message_from
 from ._operations import Operations
 from ._recorded import Streamed
@@ -124,7 +124,7 @@ class Context:
         """Starts a conversation when the handler returns. `input` can be any JSON value."""
         if self._operations.has_returned:
             self._operations.report_late("enter")
-        self._entered = {"name": self._names(conversation), "input": check(input, "input")}
+        self._entered = {"name": self._names(conversation), "input": check_stored(input, "input")}
 
     async def say(self, content: Sendable) -> None:
         """Sends a reply. A retry of the handler does not send it again."""

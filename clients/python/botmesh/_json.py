@@ -17,6 +17,8 @@ _ENCODER = json.JSONEncoder(allow_nan=False, separators=(",", ":"))
 _MANY_DIGITS = re.compile(r"[0-9]{19}")
 _SURROGATE = re.compile("[\\ud800-\\udfff]")
 DEPTH_MAX = 64
+STATE_BYTES_MAX = 256 * 1024
+VALUE_BYTES_MAX = 64 * 1024
 
 
 class UnstorableError(NoRetry, TypeError, ValueError):
@@ -48,6 +50,15 @@ def check(value: Any, path: str, depth: int = 0) -> Any:
             raise UnstorableError(path, f"{value} is not a JSON number; use None or a string")
     elif value is not None:
         why = f"{type(value).__name__} is not JSON; convert it to a string, list or dict"
+        raise UnstorableError(path, why)
+    return value
+
+
+def check_stored(value: Any, path: str, bytes_max: int = VALUE_BYTES_MAX) -> Any:
+    """Works like `check`, and also applies the node's size limit."""
+    text = json.dumps(check(value, path), ensure_ascii=False, separators=(",", ":"))
+    if (size := len(text.encode(errors="replace"))) > bytes_max:
+        why = f"it is {size} bytes as JSON, but the limit is {bytes_max}; store less"
         raise UnstorableError(path, why)
     return value
 

@@ -326,6 +326,8 @@ def _error_of(op: str, error: dict[str, Any]) -> OperationError | ConversationEn
     if code in ("canceled", "timed_out"):
         return ConversationEnded(code)
     kind = TooLongError if error.get("too_long") else OperationError
-    failure = kind(op, code, message, error.get("field"), error.get("retry", True))
+    field = error.get("field")
+    # Another attempt cannot store a rejected value either.
+    failure = kind(op, code, message, field, error.get("retry", field not in ("value", "data")))
     failure._response = error
     return failure

@@ -191,6 +191,10 @@ class RecordedTest(Scripted):
                 ctx.enter("talk", {"days": [DAY]})
             elif ctx.text == "shared":
                 await ctx.shared("s").update(lambda _: {"n": float("nan")})
+            elif ctx.text == "large shared":
+                await ctx.shared("s").update(lambda _: "x" * 70_000)
+            elif ctx.text == "large state":
+                ctx.state = {"text": "x" * 300_000}
             cart = ctx.state.setdefault("cart", {})
             cart[7] = cart.get(7, 0) + 1
             return str(await ctx.once("lax", lambda _: {1: (Size.LARGE,), None: 2}))
@@ -198,6 +202,7 @@ class RecordedTest(Scripted):
         self.test.deploy(bot_of(talk, route))
         self.ann.says("add").hears("{'1': ['large'], 'null': 2}")
         paths = {"add": "state['cart']", "input": "input['days'][0]", "shared": "shared('s')['n']"}
+        paths |= {"large shared": "limit is 65536", "large state": "limit is 262144"}
         for text, path in paths.items():
             with self.one_error(path):
                 self.ann.says(text).hears("failed")
