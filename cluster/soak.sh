@@ -35,6 +35,8 @@ if ((!nemesis_only)); then
   tests/run --profile soak -E "not test(=$nemesis)"
   BOTMESH_SEEDS=500 cargo test --locked --test cluster -- sim::i3_
   PROPTEST_RNG_SEED="$seed" cargo test --locked --lib
+  TEST_CHANGES_SEED="$seed" TEST_CHANGES_CASES=10000 cargo test --locked --test handler -- generated_rust
+  TEST_CHANGES_SEED="$seed" TEST_CHANGES_CASES=200 cargo test --locked --test handler -- generated_python generated_typescript
 fi
 
 if ((release)); then
