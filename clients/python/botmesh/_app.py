@@ -162,7 +162,9 @@ async def _outcome(run: Run, operations: Operations) -> bytes | Failure:
         return _failure_of(operations.outcome, operations.chat_hash)
     if operations.outcome is not None:
         return encode(operations.outcome)
-    log.warning("the handler for %s was interrupted: %s", operations.chat_hash, operations.ended)
+    # A deploy check interrupts the handler at its first new operation.
+    report = log.debug if operations.is_deploy_check else log.warning
+    report("the handler for %s was interrupted: %s", operations.chat_hash, operations.ended)
     return Failure(500, str(operations.ended))
 
 

@@ -52,7 +52,7 @@ class Conversation(Context):
         """The value that was passed to `enter`."""
         self.id: str = request["conversation"]["id"]
         """Identifies this conversation, for example to the sender of a signal."""
-        self.is_deploy_check: bool = bool(request["conversation"].get("deploy_check"))
+        self.is_deploy_check: bool = operations.is_deploy_check
         """Whether `botmesh deploy check` is replaying the conversation. No operation runs."""
         self._ending: asyncio.Task[Any] | None = None
         """The first task that has received `ConversationEnded`."""

@@ -106,6 +106,7 @@ class Operations:
             raise ValueError("turn.url or turn.token contains a control character")
         self.minor: int = request.get("minor", 0)
         """The node's minor protocol version."""
+        self.is_deploy_check = bool((request.get("conversation") or {}).get("deploy_check"))
         self.transcript = Transcript(request)
         self.ended: str | None = None
         self.outcome: dict[str, Any] | Exception | None = None

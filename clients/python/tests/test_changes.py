@@ -83,6 +83,19 @@ class ChangeTest(Scripted):
             self.test.deploy(bot_of(talk))
             self.ann.hears("Ann")
 
+    def test_a_deploy_check_identifies_itself(self) -> None:
+        async def talk(c: Conversation) -> str:
+            self.calls.append(c.is_deploy_check)
+            return await c.ask("Name?")
+
+        # The check would also replay the conversations of other tests.
+        with TestBot(bot_of(talk), timeout=TIMEOUT) as self.test:
+            self.user("ann").says("/go").hears("Name?")
+            command = self.test._node._command
+            url = command[command.index("--handler-url") + 1]
+            self.assertIn("1 continue", self.operate("deploy", "check", "--handler-url", url))
+        self.assertEqual(self.calls, [False, True])
+
     def test_a_deploy_applies_new_options(self) -> None:
         async def talk(c: Conversation) -> str:
             return await c.ask("Name?")
@@ -140,7 +153,11 @@ class ChangeTest(Scripted):
             self.start(talk).hears("Cups?").says("200").hears("failed")
         self.ann.says("200").hears("Tip?")
         self.operate("dead", "retry", *dead_letters() - earlier)
-        self.ann.says("1").hears("200 cups, tip 1")
+        # The rejected retry can send another failure notice, before or after the reply.
+        reply = self.ann.says("1").hears_any()
+        if reply["text"] == "failed":
+            reply = self.ann.hears_any()
+        self.assertEqual(reply["text"], "200 cups, tip 1")
 
     def test_a_cancel_word_ends_a_chain_of_short_sleeps(self) -> None:
         async def talk(c: Conversation) -> None:
