@@ -2,16 +2,19 @@
 //! refunded. A crash at any point neither repeats nor loses a payment, as the tests at the end of this file show.
 //!
 //! Run `BOTMESH_SIGNAL_TOKEN=a-long-random-token cargo run -p examples --example payment -- up`, open one of the
-//! printed URLs and type `pay`. To approve the order, use that URL and the chat key from the bot's reply:
+//! printed URLs, type anything and tap "Pay". To approve the order, use that URL and the chat key and order id from the
+//! bot's reply. The order id names the conversation, so a late approval cannot reach the customer's next order.
 //!
 //! ```sh
-//! curl URL/signals/approved -H 'Authorization: Bearer a-long-random-token' --json '{"chat": "CHAT", "value": "Bob"}'
+//! curl URL/signals/approved -H 'Authorization: Bearer a-long-random-token' \
+//!   --json '{"chat": "CHAT", "conversation": "ORDER", "value": "Bob"}'
 //! ```
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use botmesh::bot::{BotBuilder, Convo, Flow, FlowId, Result, Route};
+use botmesh::content::{Button, Content};
 
 const PAYMENT: FlowId<()> = FlowId::new("payment");
 const APPROVAL_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -30,8 +33,8 @@ async fn payment(c: &mut Convo<()>, bank: Bank) -> Result {
         Ok(())
     })
     .await?;
-    let chat = c.chat()?;
-    c.say(format!("Charged. A manager will approve the order of {chat}.")).await?;
+    let (chat, order) = (c.chat()?, c.conversation_id().to_owned());
+    c.say(format!("Charged. A manager will approve order {order} of {chat}.")).await?;
 
     match c.wait_for::<String>("approved").within(APPROVAL_TIMEOUT).await? {
         Some(manager) => c.say(format!("{manager} approved your order.")).await?,
@@ -51,8 +54,12 @@ fn bot(builder: BotBuilder, bank: Bank) -> BotBuilder {
     let flow = Flow::from_fn(PAYMENT, async move |c| payment(c, bank).await);
     builder
         .flow(flow.persistent())
-        .on("pay", async |ctx| Ok(ctx.enter(PAYMENT, ()).await?))
-        .on(Route::Any, async |ctx| Ok(ctx.reply("Type `pay` to start.").await?))
+        .on(Route::choice("pay"), async |ctx| Ok(ctx.enter(PAYMENT, ()).await?))
+        .on(Route::Any, async |ctx| {
+            // A double tap starts only one payment.
+            let pay = Button::new("pay", "Pay").single_use();
+            Ok(ctx.reply(Content::text("Welcome!").buttons([pay])).await?)
+        })
 }
 
 fn main() -> std::process::ExitCode {
@@ -70,7 +77,7 @@ mod tests {
         let test = CrashTest::new(|builder, calls| {
             super::bot(builder, Arc::new(move |key, request| calls.record_idempotent(key, request)))
         });
-        test.says("ann", "pay").says("ann", "20").taps("ann", "Yes")
+        test.says("ann", "hi").taps("ann", "Pay").says("ann", "20").taps("ann", "Yes")
     }
 
     #[test]

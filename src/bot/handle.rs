@@ -4,20 +4,16 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use async_trait::async_trait;
-
 use super::conversation::flow_id::{FlowId, State};
 use super::delivery::{files, record};
 use super::error::EnterError;
 use super::outreach::broadcast::{Broadcast, Progress};
 use super::outreach::{broadcast, reminders};
 use super::services::Services;
-use super::user_state::{Rows, SharedState};
+use super::user_state::{RowAccess, Rows, SharedState};
 use crate::content::{Content, ContentError, fit};
 use crate::provider::DeliverError;
-use crate::store::{
-    Authority, CommitError, Consistency, Feature, Op, RekeyError, Row, RowKey, StoreError, Taken,
-};
+use crate::store::{Authority, CommitError, Feature, Op, RekeyError, StoreError, Taken};
 use crate::types::ChatKey;
 
 /// A handle for using a bot from outside its handlers, such as from a background task or an HTTP
@@ -66,18 +62,10 @@ impl From<StoreError> for PostError {
     }
 }
 
-#[async_trait]
 impl Rows for Services {
-    async fn read_row(
-        &self,
-        row: &RowKey,
-        how: Consistency<'_>,
-    ) -> Result<Option<Row>, StoreError> {
-        self.store.read(row, how).await
-    }
-
-    async fn write_row(&self, write: Op) -> Result<(), CommitError> {
-        self.store.commit(Authority::Nobody, vec![write]).await.map(drop)
+    fn access(&self) -> RowAccess<'_> {
+        let (store, queues) = (&self.store, &self.update_queues);
+        RowAccess { store, queues, writer: Authority::Nobody }
     }
 }
 

@@ -125,6 +125,9 @@ pub struct Button {
     /// The URL to open, if this is a link button.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
+    /// Whether only the first tap counts. See [`Button::single_use()`].
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub single_use: bool,
 }
 
 /// An expandable list of choices.
@@ -300,7 +303,7 @@ impl Content {
     /// Adds a button that opens `url`.
     #[must_use]
     pub fn link(mut self, title: impl Into<String>, url: impl Into<String>) -> Self {
-        self.buttons.push(Button { id: String::new(), title: title.into(), url: Some(url.into()) });
+        self.buttons.push(Button { url: Some(url.into()), ..Button::new("", title) });
         self
     }
 
@@ -474,7 +477,17 @@ fn id_of(title: &str) -> String {
 impl Button {
     /// Creates a button that sends `id` to the bot when tapped.
     pub fn new(id: impl Into<String>, title: impl Into<String>) -> Self {
-        Self { id: id.into(), title: title.into(), url: None }
+        Self { id: id.into(), title: title.into(), url: None, single_use: false }
+    }
+
+    /// Makes the button work once. Use this if a double tap must not repeat an action, such as a payment.
+    ///
+    /// Any further tap reaches no route, and the user is notified that the button is inactive. The
+    /// same button in another message works again. This has no effect on a link.
+    #[must_use]
+    pub fn single_use(mut self) -> Self {
+        self.single_use = true;
+        self
     }
 }
 
@@ -482,7 +495,7 @@ impl<T: Into<String>> From<T> for Button {
     /// Uses the title as the id, or a hash of the title if it is too long.
     fn from(title: T) -> Self {
         let title = title.into();
-        Self { id: id_of(&title), title, url: None }
+        Self::new(id_of(&title), title)
     }
 }
 

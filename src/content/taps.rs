@@ -4,6 +4,8 @@
 //! Idea: each question has a short token, which its buttons carry to the platform and back. A chat
 //! platform gets the token as part of the id. A client application gets the author's id unchanged and
 //! the token in a separate field, because it may interpret the id.
+//! A single-use button carries its message's token in the same way. An earlier release takes that for the token of a
+//! closed question, and so never runs a route twice.
 //! Invariant: an id with a token is never longer than [`ID_BYTES_MAX`].
 
 use serde_json::Value;
@@ -17,6 +19,8 @@ use crate::types::Message;
 /// The start of an id that carries a token.
 const PREFIX: &str = "q~";
 const TOKEN_LEN: usize = 12;
+/// Starts the token of single-use buttons. A question's token is in lowercase.
+const SINGLE_USE: char = 'F';
 /// The number of bytes that a token adds to an id.
 pub(crate) const TOKEN_BYTES: usize = PREFIX.len() + TOKEN_LEN + 1;
 /// The longest author's id that fits after the token. A longer one is replaced by its digest.
@@ -28,6 +32,11 @@ const TOKEN_FIELD: &str = "botmesh.question";
 pub(crate) fn short_digest(text: &str) -> String {
     let digest = Sha256::digest(text);
     digest.iter().take(TOKEN_LEN / 2).map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Returns the token for the single-use buttons of the message that `seed` identifies.
+pub(crate) fn single_use_token(seed: &str) -> String {
+    format!("{SINGLE_USE}{}", &short_digest(seed)[1..])
 }
 
 fn id_with_token(token: &str, id: &str) -> String {
@@ -54,12 +63,29 @@ impl Content {
             return;
         }
         self.question = None;
+        self.choice_ids().for_each(|id| *id = id_with_token(token, id));
+    }
+
+    /// Attaches a token to the choices of this fitted message that have one of the `ids`.
+    pub(crate) fn bind_single_use(&mut self, token: &str, ids: &[&str], platform: &Platform) {
+        if platform.shows_ids() {
+            // All choices share the field, so it lists those that it applies to.
+            let digests: Vec<String> = ids.iter().map(|id| short_digest(id)).collect();
+            self.question = Some(format!("{token}.{}", digests.join(".")));
+            return;
+        }
+        // An undelivered reply can be sent again, and must not get a second token.
+        self.buttons.iter_mut().for_each(|button| button.single_use = false);
+        for id in self.choice_ids().filter(|id| ids.contains(&id.as_str())) {
+            *id = id_with_token(token, id);
+        }
+    }
+
+    fn choice_ids(&mut self) -> impl Iterator<Item = &mut String> {
         let buttons = self.buttons.iter_mut().filter(|button| button.url.is_none());
         let sections = self.list.iter_mut().flat_map(|list| &mut list.sections);
         let rows = sections.flat_map(|section| &mut section.rows);
-        for id in buttons.map(|button| &mut button.id).chain(rows.map(|row| &mut row.id)) {
-            *id = id_with_token(token, id);
-        }
+        buttons.map(|button| &mut button.id).chain(rows.map(|row| &mut row.id))
     }
 }
 
@@ -100,6 +126,8 @@ pub(crate) struct Tap {
     /// The author's id, or its digest.
     id: String,
     is_digest: bool,
+    /// The token of the message, if the button is single-use.
+    pub(crate) single_use: Option<String>,
 }
 
 impl Tap {
@@ -109,16 +137,27 @@ impl Tap {
         let as_text = || split_id(&message.text).map(|_| Choice::new(&*message.text, ""));
         let reported = message.choice().or_else(as_text)?;
         if let Some((token, id, is_digest)) = split_id(&reported.id) {
-            let (shown_by, id) = (ShownBy::Question(token.to_owned()), id.to_owned());
-            return Some(Self { shown_by, reported, id, is_digest });
+            let (token, id) = (token.to_owned(), id.to_owned());
+            let (shown_by, single_use) = match token.starts_with(SINGLE_USE) {
+                true => (ShownBy::Menu, Some(token)),
+                false => (ShownBy::Question(token), None),
+            };
+            return Some(Self { shown_by, reported, id, is_digest, single_use });
         }
+        let mut single_use = None;
         let shown_by = match message.extra.get(TOKEN_FIELD).and_then(Value::as_str) {
             Some("") => ShownBy::Menu,
+            Some(field) if field.starts_with(SINGLE_USE) => {
+                let (token, digests) = field.split_once('.').unwrap_or_default();
+                single_use =
+                    digests.contains(&short_digest(&reported.id)).then(|| token.to_owned());
+                ShownBy::Menu
+            }
             Some(token) => ShownBy::Question(token.to_owned()),
             None if platform.echoes_ids => ShownBy::Menu,
             None => ShownBy::Unknown,
         };
-        Some(Self { shown_by, id: reported.id.clone(), reported, is_digest: false })
+        Some(Self { shown_by, id: reported.id.clone(), reported, is_digest: false, single_use })
     }
 
     /// Finds the tapped button among pairs of an author's id and a title.

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::error::OpError;
 use super::tokens::{Answer, OpResult};
-use super::wire::field::{Invalid, is_same};
+use super::wire::field::Invalid;
 use super::wire::op::{Action, Query};
 use super::wire::request;
 use crate::bot::{BotHandle, Call, Convo, Ctx, Once, Result, SharedState, Streaming};
@@ -79,7 +79,7 @@ impl Host<'_> {
         }
     }
 
-    fn shared(&self, name: &str) -> Result<SharedState<Value>> {
+    pub(super) fn shared(&self, name: &str) -> Result<SharedState<Value>> {
         match self {
             Self::Message(ctx) => Ok(ctx.shared(name)),
             Self::Conversation(convo, _) => Ok(convo.shared(name)?),
@@ -121,29 +121,16 @@ impl Host<'_> {
                 let call = |_| async move { Ok(handle.hand_back(&chat).await.map(Value::from)?) };
                 return self.once("botmesh.hand_back".to_owned(), call).await;
             }
-            Action::Signal { chat, name, value, key } => {
-                let signal = self.handle()?.signal(&chat, name, value);
+            Action::Signal { chat, name, value, key, conversation } => {
+                let mut signal = self.handle()?.signal(&chat, name, value);
+                if let Some(id) = conversation {
+                    signal = signal.conversation(id);
+                }
                 let call = |call: Call| async move {
                     signal.key(key.unwrap_or_else(|| call.key().to_owned())).await?;
                     Ok(Value::Null)
                 };
                 return self.once("botmesh.signal".to_owned(), call).await;
-            }
-            // A retry must read the same value, or it would not repeat the same swaps.
-            Action::SharedGet(name) => {
-                let shared = self.shared(&name)?;
-                let call = |_| async move { Ok(shared.get().await?) };
-                return self.once(format!("botmesh.shared/{name}"), call).await;
-            }
-            Action::SharedSwap { name, expected, value } => {
-                let swap = |current: &mut Value| {
-                    let is_expected = is_same(current, &expected);
-                    if is_expected {
-                        current.clone_from(&value);
-                    }
-                    is_expected
-                };
-                return Ok(self.shared(&name)?.update(swap).await?.into());
             }
         }
         Ok(Value::Null)
@@ -161,7 +148,9 @@ impl Host<'_> {
                 Value::Null
             }
             (Query::IsStopped, Self::Message(ctx)) => ctx.is_stopped().await.into(),
-            (Query::IsStopped, Self::Conversation(..)) => false.into(),
+            (Query::IsStopped, Self::Conversation(convo, _)) => {
+                convo.is_stopped().await.map_err(OpError::failed)?.into()
+            }
             (Query::History, _) => self.history().await?,
             (Query::File { message, bytes_max }, _) => return self.file(&message, bytes_max).await,
         };

@@ -47,6 +47,7 @@ use crate::bot::events::Emitter;
 use crate::bot::options::OnUnknown;
 use crate::bot::people::Switches;
 use crate::bot::people::chat_rows::ChatData;
+use crate::bot::update_queue::UpdateQueues;
 use crate::bot::work_metrics::WorkMetrics;
 use crate::clock::Clock;
 use crate::content::{File, Platform};
@@ -133,6 +134,7 @@ pub(crate) struct Services {
     pub(crate) activity: Activity,
     pub(crate) metrics: WorkMetrics,
     pub(crate) running_calls: RunningCalls,
+    pub(crate) update_queues: UpdateQueues,
     /// Conversations that wait in this process's memory.
     pub(crate) chats: LiveChats,
     pub(crate) intake: Intake,

@@ -14,6 +14,8 @@ pub(super) struct Effects {
     pub(super) replies: Vec<Outgoing>,
     /// The id and title of each button that was sent.
     pub(super) titles: Vec<(String, String)>,
+    /// The id of each menu button sent to a client application, with its single-use token or else the id again.
+    pub(super) button_tokens: Vec<(String, String)>,
     /// The additions to the chat's history, including those of earlier attempts.
     pub(super) notes: Vec<Note>,
     /// The number of history entries that each handler or step has added in this attempt.
@@ -48,7 +50,7 @@ impl Effects {
     pub(super) fn into_commit(self, closing: Closing<'_>) -> Commit {
         let Closing { chat, mode, conversation: mut ops, history: (stored, max), acknowledge } =
             closing;
-        let Self { replies, mut notes, entries, state, writes, titles: _ } = self;
+        let Self { replies, mut notes, entries, state, writes, titles: _, button_tokens: _ } = self;
         // An earlier attempt may have added more entries than this one.
         let is_obsolete = |(owner, nth): &(Owner, u32)| {
             entries.iter().any(|(other, count)| other == owner && nth >= count)

@@ -1,13 +1,13 @@
 //! Short-lived records about a chat that outlast a conversation: its latest input and the titles of its buttons.
 //!
-//! Both rows are written with the commit that ends a turn, so they cost no log entry of their own and
+//! The rows are written with the commit that ends a turn, so they cost no log entry of their own and
 //! another replica finds them.
 
 use serde::{Deserialize, Serialize};
 
 use super::scope::Scope;
 use crate::bot::error::RuntimeError;
-use crate::store::row_kinds::{BUTTON_TITLES, RECENT_INPUT};
+use crate::store::row_kinds::{BUTTON_TITLES, RECENT_INPUT, SINGLE_USE};
 use crate::store::{Expect, Op, RowKey};
 
 /// How long the latest input is retained. Telegram holds undelivered updates for as long.
@@ -52,16 +52,31 @@ pub(super) async fn sent_titles(scope: &Scope) -> Result<Vec<(String, String)>, 
     scope.read_json(&BUTTON_TITLES.of(scope.chat())).await
 }
 
-/// Stores the titles of the buttons that this turn has sent, for taps that arrive without a title.
+fn tokens_row(scope: &Scope) -> RowKey {
+    SINGLE_USE.item(scope.chat(), "latest")
+}
+
+/// Returns the token of the latest button with this id, if that button is single-use.
+pub(super) async fn sent_token(scope: &Scope, id: &str) -> Result<Option<String>, RuntimeError> {
+    let tokens: Vec<(String, String)> = scope.read_json(&tokens_row(scope)).await?;
+    Ok(tokens.into_iter().find(|known| known.0 == id).map(|known| known.1))
+}
+
+/// Stores the titles and tokens of the buttons that this turn has sent, for taps that arrive without them.
 pub(super) async fn store_titles(scope: &Scope) {
     let sent = scope.effects.lock().titles.clone();
     if !sent.is_empty() {
-        Box::pin(add_titles(scope, sent)).await;
+        Box::pin(add_by_id(scope, BUTTON_TITLES.of(scope.chat()), sent)).await;
+    }
+    let sent = scope.effects.lock().button_tokens.clone();
+    if !sent.is_empty() {
+        Box::pin(add_by_id(scope, tokens_row(scope), sent)).await;
     }
 }
 
-async fn add_titles(scope: &Scope, sent: Vec<(String, String)>) {
-    let stored = match sent_titles(scope).await {
+/// Adds titles or tokens to a row. One that equals its id removes the entry.
+async fn add_by_id(scope: &Scope, row: RowKey, sent: Vec<(String, String)>) {
+    let stored: Vec<(String, String)> = match scope.read_json(&row).await {
         Ok(stored) => stored,
         Err(error) => return scope.report(error),
     };
@@ -79,7 +94,7 @@ async fn add_titles(scope: &Scope, sent: Vec<(String, String)>) {
         }
     }
     if titles != stored {
-        write_record(scope, BUTTON_TITLES.of(scope.chat()), &titles, TITLES_TTL_MS).await;
+        write_record(scope, row, &titles, TITLES_TTL_MS).await;
     }
 }
 

@@ -14,6 +14,8 @@ use crate::bot::error::RuntimeError;
 use crate::bot::route::Routed;
 use crate::content::Choice;
 use crate::content::taps::{ShownBy, Tap};
+use crate::store::row_kinds::{SINGLE_USE, digest};
+use crate::store::{CommitError, Consistency, Expect, Op};
 use crate::types::Message;
 
 /// Taps on one inactive button within this time get one notice.
@@ -93,6 +95,36 @@ impl<'a> Tapped<'a> {
         }
     }
 
+    /// Marks a single-use button as used. If another tap has used it, notifies the user and returns `false`
+    /// (guarantee CH15).
+    ///
+    /// The mark is committed before the route runs, because a failed attempt can have effects too.
+    pub(super) async fn use_button(&self, ctx: &Ctx) -> Result<bool, RuntimeError> {
+        let (scope, id) = (&self.run.scope, &self.tap.reported.id);
+        let token = match self.tap.shown_by {
+            ShownBy::Unknown => recent::sent_token(scope, id).await?,
+            _ => self.tap.single_use.clone(),
+        };
+        let Some(token) = token else { return Ok(true) };
+        let mut room = scope.chat().clone();
+        room.participant = None;
+        let row = SINGLE_USE.item(&room, digest(&format!("{token} {id}")));
+        let own = serde_json::Value::from(digest(&scope.message().id)).to_string().into_bytes();
+        let put =
+            Op::Put { row: row.clone(), value: own.clone(), expect: Expect::Absent, ttl_ms: None };
+        let is_first = match scope.write_now(&[put]).await {
+            Ok(_) => true,
+            Err(CommitError::Superseded { .. }) => {
+                scope.read(&row, Consistency::Linearizable).await? == Some(own)
+            }
+            Err(source) => return Err(scope.commit_error(source)),
+        };
+        if !is_first {
+            self.notify_inactive(ctx).await?;
+        }
+        Ok(is_first)
+    }
+
     /// Notifies the user that the tapped button does nothing, unless they were just notified.
     pub(super) async fn notify_inactive(&self, ctx: &Ctx) -> Result<(), RuntimeError> {
         let Self { run, tap } = self;
@@ -100,9 +132,11 @@ impl<'a> Tapped<'a> {
         let Some(notice) = run.runtime.answers.inactive_notice(ctx.lang(), in_group) else {
             return Ok(());
         };
-        let button = match &tap.shown_by {
-            ShownBy::Question(token) => format!("{token} {}", tap.reported.id),
-            ShownBy::Menu | ShownBy::Unknown => tap.reported.id.clone(),
+        let button = match (&tap.shown_by, &tap.single_use) {
+            (ShownBy::Question(token), _) | (_, Some(token)) => {
+                format!("{token} {}", tap.reported.id)
+            }
+            _ => tap.reported.id.clone(),
         };
         let (mut recent, now_ms) =
             (recent::recent_input(&run.scope).await?, run.runtime.store.now_ms());

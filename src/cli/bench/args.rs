@@ -205,6 +205,13 @@ pub(crate) struct HandlerBenchArgs {
     /// the flag for several handlers
     #[arg(long, value_name = "NAME=COMMAND", value_parser = named_command)]
     pub(crate) with: Vec<(String, String)>,
+    /// Measure conversations and shared updates with this shell command, which must serve the benchmark's form bot;
+    /// repeat the flag for several handlers
+    #[arg(long, value_name = "NAME=COMMAND", value_parser = named_command)]
+    pub(crate) forms: Vec<(String, String)>,
+    /// Number of answers in the long form, and of simultaneous shared updates
+    #[arg(long, default_value_t = 200, value_name = "N", requires = "forms", value_parser = clap::value_parser!(u16).range(15..=1_000))]
+    pub(crate) size: u16,
     /// Duration of each measurement in seconds
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=50))]
     pub(crate) seconds: u32,

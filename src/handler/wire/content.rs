@@ -73,9 +73,10 @@ pub(crate) fn button(field: Field) -> Read<Button> {
     if field.value.is_string() {
         return field.text().map(Button::from);
     }
-    let mut object = field.object(&["id", "title", "url"])?;
+    let mut object = field.object(&["id", "title", "url", "single_use"])?;
     let mut button = Button::from(object.required("title", Field::text)?);
     button.url = object.optional("url", Field::text)?;
+    button.single_use = object.optional("single_use", Field::flag)?.unwrap_or_default();
     if button.url.is_some() {
         button.id.clear();
     } else if let Some(id) = object.optional("id", Field::text)? {

@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::content::{button, content};
 use super::field::{Field, Invalid, Object, Read};
 use crate::bot::HistoryEntry;
+use crate::bot::calls::failure::{DATA_BYTES_MAX, Effect, Failure};
 use crate::bot::conversation::identity::Naming;
 use crate::content::{Button, Content};
 use crate::types::{ChatKey, KEY_BYTES_MAX};
@@ -22,17 +23,29 @@ const ABOUT_BYTES_MAX: usize = super::BODY_BYTES_MAX;
 
 pub(crate) enum Op {
     Action(Box<Action>),
+    Shared(Box<Shared>),
     Query(Query),
     OnceBegin(OnceBegin),
-    /// The call's result, or the text of its error.
-    OnceEnd(Result<Value, String>),
+    OnceEnd(Result<Value, Failure>),
     StreamBegin(StreamBegin),
     /// `None` only checks for a stop, and does not count as progress.
     StreamDelta(Option<String>),
     /// The stream's data, or the text of its error.
     StreamEnd(Result<Option<Value>, String>),
-    Wait(Wait),
+    /// The flag lets the conversation run cleanup code if it ends during the wait.
+    Wait(Wait, bool),
 }
+
+/// The fields with which a handler replays the transcript itself. Every operation accepts them.
+#[derive(Default)]
+pub(crate) struct Progress {
+    /// The handler's digest of the operation, under which later requests list the response.
+    pub(crate) tag: Option<String>,
+    /// The number of entries that the handler has taken from the request's transcript.
+    pub(crate) replayed: Option<u32>,
+}
+
+const COMMON_FIELDS: [&str; 3] = ["op", "tag", "replayed"];
 
 /// An operation that takes one request and has an effect or a recorded result.
 pub(crate) enum Action {
@@ -42,11 +55,34 @@ pub(crate) enum Action {
     HandToPerson,
     HandBack(ChatKey),
     AddToHistory(HistoryEntry),
-    Remind { key: String, at: SystemTime, content: Content },
+    Remind {
+        key: String,
+        at: SystemTime,
+        content: Content,
+    },
     CancelReminder(String),
-    Signal { chat: ChatKey, name: String, value: Value, key: Option<String> },
-    SharedGet(String),
-    SharedSwap { name: String, expected: Value, value: Value },
+    Signal {
+        chat: ChatKey,
+        name: String,
+        value: Value,
+        key: Option<String>,
+        conversation: Option<String>,
+    },
+}
+
+/// An operation on a shared value. `is_update` marks a read and a swap that belong together.
+pub(crate) enum Shared {
+    Get {
+        name: String,
+        is_update: bool,
+    },
+    /// Without a value, the swap aborts an update.
+    Swap {
+        name: String,
+        expected: Value,
+        value: Option<Value>,
+        is_update: bool,
+    },
 }
 
 /// An operation that is also allowed inside a recorded call or a stream.
@@ -61,6 +97,9 @@ pub(crate) struct OnceBegin {
     pub(crate) name: String,
     pub(crate) about: Option<Value>,
     pub(crate) at_most_once: bool,
+    pub(crate) lane: Option<String>,
+    /// Whether the handler can let its other tasks go first.
+    pub(crate) may_defer: bool,
 }
 
 #[derive(Default)]
@@ -79,7 +118,9 @@ pub(crate) enum Wait {
     Signal { name: String, within: Option<Duration> },
 }
 
+#[derive(Debug)]
 pub(crate) struct Question {
+    pub(crate) or_signals: Vec<String>,
     pub(crate) content: Content,
     pub(crate) expect: Expect,
     pub(crate) choices: Vec<Button>,
@@ -128,30 +169,40 @@ const OPS: &[(&str, &[&str], Reader)] = &[
     ("react", &["emoji"], |op| Ok(Action::React(op.required("emoji", name)?).into())),
     ("hand_to_person", &[], |_| Ok(Action::HandToPerson.into())),
     ("hand_back", &["chat"], |op| Ok(Action::HandBack(op.required("chat", chat)?).into())),
-    ("once_begin", &["name", "about", "at_most_once"], once_begin),
-    ("once_end", &["value", "error"], |op| {
-        Ok(Op::OnceEnd(ending(op, "value")?.map(Option::unwrap_or_default)))
-    }),
+    ("once_begin", &["name", "about", "at_most_once", "lane", "may_defer"], once_begin),
+    ("once_end", &["value", "error", "error_data", "exact", "effect"], once_end),
     ("stream_begin", &["name", "about", "plain", "idle_timeout_ms", "timeout_ms"], stream_begin),
     ("stream_delta", &["text", "poll"], stream_delta),
-    ("stream_end", &["data", "error"], |op| Ok(Op::StreamEnd(ending(op, "data")?))),
+    ("stream_end", &["data", "error"], |op| Ok(Op::StreamEnd(stream_end(op)?))),
     ("is_stopped", &[], |_| Ok(Op::Query(Query::IsStopped))),
     ("history", &[], |_| Ok(Op::Query(Query::History))),
     ("add_to_history", &["kind", "id", "data"], add_to_history),
     ("remind", &["key", "after_ms", "at", "content"], remind),
     ("cancel_reminder", &["key"], |op| Ok(Action::CancelReminder(op.required("key", key)?).into())),
-    ("signal", &["chat", "name", "value", "key"], signal),
-    ("shared_get", &["name"], |op| Ok(Action::SharedGet(op.required("name", shared_name)?).into())),
-    ("shared_swap", &["name", "expected", "value"], shared_swap),
+    ("signal", &["chat", "name", "value", "key", "conversation"], signal),
+    ("shared_get", &["name", "update"], shared_get),
+    ("shared_swap", &["name", "expected", "value", "update", "abort"], shared_swap),
     (
         "ask",
-        &["content", "expect", "choices", "attempts", "timeout_ms", "otherwise", "id", "about"],
+        &[
+            "content",
+            "expect",
+            "choices",
+            "attempts",
+            "timeout_ms",
+            "otherwise",
+            "id",
+            "about",
+            "formerly",
+            "or_signals",
+            "cleanup",
+        ],
         ask,
     ),
-    ("sleep", &["ms"], |op| Ok(Op::Wait(Wait::Sleep(op.required("ms", Field::duration)?)))),
-    ("wait_for", &["name", "within_ms"], |op| {
+    ("sleep", &["ms", "cleanup"], |op| wait(Wait::Sleep(op.required("ms", Field::duration)?), op)),
+    ("wait_for", &["name", "within_ms", "cleanup"], |op| {
         let within = op.optional("within_ms", Field::duration)?;
-        Ok(Op::Wait(Wait::Signal { name: op.required("name", name)?, within }))
+        wait(Wait::Signal { name: op.required("name", name)?, within }, op)
     }),
 ];
 
@@ -162,8 +213,7 @@ impl From<Action> for Op {
 }
 
 impl Op {
-    pub(crate) fn parse(body: &[u8]) -> Read<Self> {
-        let field = Field::parse(body)?;
+    pub(crate) fn read(field: Field) -> Read<(Self, Progress)> {
         if !field.value.is_object() {
             return Err(field.expected("an object"));
         }
@@ -173,8 +223,18 @@ impl Op {
             let why = format!("unknown operation; use one of {}", names.join(", "));
             return Err(Invalid { field: "op".to_owned(), why });
         };
-        read(&mut field.object(&[&["op"], *fields].concat())?)
+        let mut op = field.object(&[&COMMON_FIELDS, *fields].concat())?;
+        let replayed = op.optional("replayed", |count| count.count(0, u32::MAX))?;
+        Ok((read(&mut op)?, Progress { tag: op.optional("tag", name)?, replayed }))
     }
+}
+
+fn flag(op: &mut Object, name: &str) -> Read<bool> {
+    Ok(op.optional(name, Field::flag)?.unwrap_or_default())
+}
+
+fn wait(wait: Wait, op: &mut Object) -> Read<Op> {
+    Ok(Op::Wait(wait, flag(op, "cleanup")?))
 }
 
 fn name(field: Field) -> Read<String> {
@@ -198,11 +258,10 @@ fn about(op: &mut Object) -> Read<Option<Value>> {
     op.optional("about", |about| about.data(ABOUT_BYTES_MAX))
 }
 
-/// Reads the end of a call or stream, whose result is in the field `result`.
-fn ending(op: &mut Object, result: &str) -> Read<Result<Option<Value>, String>> {
+fn stream_end(op: &mut Object) -> Read<Result<Option<Value>, String>> {
     match op.optional("error", Field::text)? {
         Some(error) => Ok(Err(crate::types::excerpt(error))),
-        None => Ok(Ok(op.data(result, VALUE_BYTES_MAX)?)),
+        None => Ok(Ok(op.data("data", VALUE_BYTES_MAX)?)),
     }
 }
 
@@ -210,8 +269,35 @@ fn once_begin(op: &mut Object) -> Read<Op> {
     Ok(Op::OnceBegin(OnceBegin {
         name: op.required("name", name)?,
         about: about(op)?,
-        at_most_once: op.optional("at_most_once", Field::flag)?.unwrap_or_default(),
+        at_most_once: flag(op, "at_most_once")?,
+        lane: op.optional("lane", name)?,
+        may_defer: flag(op, "may_defer")?,
     }))
+}
+
+fn once_end(op: &mut Object) -> Read<Op> {
+    let Some(message) = op.optional("error", Field::text)?.map(crate::types::excerpt) else {
+        // The call has returned, so it ends even if its result is rejected.
+        let value = op.data("value", VALUE_BYTES_MAX).map_err(|invalid| Failure {
+            message: format!("the call was made, but its result cannot be stored: {invalid}"),
+            effect: Effect::Complete,
+            ..Failure::default()
+        });
+        return Ok(Op::OnceEnd(value.map(Option::unwrap_or_default)));
+    };
+    let effects = [
+        ("unknown", Effect::Unknown),
+        ("nothing", Effect::Nothing),
+        ("complete", Effect::Complete),
+    ];
+    // The Python SDK of version 0.2 reports an unstorable result only in this text.
+    let implied =
+        message.starts_with("NoRetry: cannot record the result").then_some(Effect::Complete);
+    let effect =
+        op.optional("effect", |effect| effect.one_of(&effects))?.or(implied).unwrap_or_default();
+    let data = op.data("error_data", DATA_BYTES_MAX).ok().flatten();
+    let is_exact = flag(op, "exact")? && data.is_some();
+    Ok(Op::OnceEnd(Err(Failure { message, data: data.into(), is_exact, effect })))
 }
 
 fn stream_begin(op: &mut Object) -> Read<Op> {
@@ -269,14 +355,32 @@ fn timestamp(field: Field) -> Read<SystemTime> {
 fn signal(op: &mut Object) -> Read<Op> {
     let (chat, name) = (op.required("chat", chat)?, op.required("name", name)?);
     let value = op.data("value", VALUE_BYTES_MAX)?.unwrap_or_default();
-    Ok(Action::Signal { chat, name, value, key: op.optional("key", key)? }.into())
+    Ok(Action::Signal {
+        chat,
+        name,
+        value,
+        key: op.optional("key", key)?,
+        conversation: op.optional("conversation", Field::text)?,
+    }
+    .into())
+}
+
+fn shared_get(op: &mut Object) -> Read<Op> {
+    let (name, is_update) = (op.required("name", shared_name)?, flag(op, "update")?);
+    Ok(Op::Shared(Box::new(Shared::Get { name, is_update })))
 }
 
 fn shared_swap(op: &mut Object) -> Read<Op> {
     let name = op.required("name", shared_name)?;
     let expected = op.data("expected", VALUE_BYTES_MAX)?.unwrap_or_default();
     let value = op.data("value", VALUE_BYTES_MAX)?.unwrap_or_default();
-    Ok(Action::SharedSwap { name, expected, value }.into())
+    let (is_update, aborts) = (flag(op, "update")?, flag(op, "abort")?);
+    if aborts && !is_update {
+        let why = "only an update can be aborted; set `update` too".to_owned();
+        return Err(Invalid { field: "abort".to_owned(), why });
+    }
+    let value = (!aborts).then_some(value);
+    Ok(Op::Shared(Box::new(Shared::Swap { name, expected, value, is_update })))
 }
 
 fn choice(field: Field) -> Read<Button> {
@@ -294,15 +398,18 @@ fn ask(op: &mut Object) -> Read<Op> {
         let why = "list at least one choice if `expect` is \"choice\", and none otherwise";
         return Err(Invalid { field: "choices".to_owned(), why: why.to_owned() });
     }
-    Ok(Op::Wait(Wait::Ask(Box::new(Question {
+    let formerly = op.optional("formerly", |all| all.list(Field::text))?.unwrap_or_default();
+    let question = Question {
+        or_signals: op.optional("or_signals", |all| all.list(name))?.unwrap_or_default(),
         content: op.required("content", content)?,
         expect,
         choices,
         attempts: op.optional("attempts", |count| count.count(1, u32::MAX))?,
         timeout: op.optional("timeout_ms", Field::duration)?,
         otherwise: op.optional("otherwise", Field::text)?,
-        naming: Naming { id: op.optional("id", name)?, about: about(op)? },
-    }))))
+        naming: Naming { id: op.optional("id", name)?, about: about(op)?, formerly },
+    };
+    wait(Wait::Ask(Box::new(question)), op)
 }
 
 #[cfg(test)]
@@ -318,7 +425,8 @@ mod tests {
         let mut described = BTreeMap::new();
         for variant in variants {
             let fields = variant["properties"].as_object().unwrap();
-            let names = fields.keys().map(String::as_str).filter(|name| *name != "op");
+            let names =
+                fields.keys().map(String::as_str).filter(|name| !COMMON_FIELDS.contains(name));
             described.insert(fields["op"]["const"].as_str().unwrap(), names.collect());
         }
         let read: BTreeMap<&str, BTreeSet<&str>> =

@@ -82,7 +82,8 @@ function addChoices(shown, { buttons = [], list, question }) {
     button.addEventListener("click", () => { refocus(); say({ text: title, choice: { id, title, question } }); });
     row.append(button);
     shown.choices.set(id, button);
-    shown.token = question ?? /^q~([0-9a-f]{12})[:#]/.exec(id)?.[1];
+    // A token that starts with "F" belongs to single-use buttons, which stay active without a question.
+    if (!question?.startsWith("F")) shown.token = question ?? /^q~([0-9a-f]{12})[:#]/.exec(id)?.[1];
   }
   if (row.firstChild) shown.item.append(row);
 }

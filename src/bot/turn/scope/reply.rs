@@ -112,7 +112,7 @@ impl Scope {
         if is_new {
             self.remember_reply(&content);
         }
-        self.bind_buttons(&content, &mut parts, platform);
+        self.bind_buttons(&id, &content, &mut parts, platform);
         if let (Some(asked), Some(last)) = (answered_by, parts.last_mut()) {
             last.awaits_reply = true;
             last.quote = last.quote.take().or(asked);

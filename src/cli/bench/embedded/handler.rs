@@ -12,10 +12,10 @@ use axum::{Json, Router};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::Fault;
 use super::cluster::{Cluster, Who};
 use super::messages::through_bot;
 use super::turns::{IN_FLIGHT, MESSAGE_CHATS};
+use super::{Fault, forms};
 use crate::bot::{Bot, BotBuilder, Route};
 use crate::cli::bench::args::HandlerBenchArgs;
 use crate::cli::bench::report::Report;
@@ -43,6 +43,15 @@ pub(crate) async fn run(
         title += &format!(" --with {}", quoted(&format!("{name}={command}")));
         commands.push((name, ["sh", "-c", command].map(str::to_owned)));
     }
+    for (index, (name, command)) in args.forms.iter().enumerate() {
+        if args.forms[..index].iter().any(|(known, _)| known == name) {
+            return Err(format!("--forms: the name `{name}` is in use; choose another").into());
+        }
+        title += &format!(" --forms {}", quoted(&format!("{name}={command}")));
+    }
+    if !args.forms.is_empty() {
+        title += &format!(" --size {}", args.size);
+    }
     let mut report = Report::new(title, 1);
     let mut cluster = Cluster::start(program, tls).await?;
     let length = Duration::from_secs(args.seconds.into());
@@ -51,14 +60,7 @@ pub(crate) async fn run(
         Bot::builder().on(Route::Any, async |ctx| Ok(ctx.reply(ctx.text().to_owned()).await?));
     let (base_rate, base_p50) = measure(&cluster, "in_process", echo, length, &mut report).await?;
     for (name, command) in commands {
-        let handler = Handler::new(HandlerSettings::default(), &command)?;
-        let starting = handler.clone();
-        let _command =
-            tokio::task::spawn_blocking(move || starting.start(Mode::Quiet, false)).await??;
-        let any_port = HostPort { host: "127.0.0.1".to_owned(), port: 0 };
-        let _turns = handler.listen_for_turns(&any_port, &any_port.host)?;
-        let _manifest = handler.follow_manifest();
-        let bot = handler.http.install(Bot::builder());
+        let (bot, _running) = start(&command).await?;
         let (rate, p50) = measure(&cluster, name, bot, length, &mut report).await?;
         if base_rate > 0.0 {
             report.add(format!("{name}_relative_throughput"), "1", vec![rate / base_rate]);
@@ -70,8 +72,27 @@ pub(crate) async fn run(
         }
         report.add(format!("{name}_added_latency"), "ms", vec![p50 - base_p50]);
     }
+    for (name, command) in &args.forms {
+        let (bot, _running) = start(&["sh", "-c", command].map(str::to_owned)).await?;
+        cluster.lead(Who::Here).await?;
+        let measured = forms::measure(&cluster, name, bot, args, &mut report).await;
+        measured.map_err(|error| {
+            format!("{name}: {error}; the handler must behave like clients/python/tests/forms.py")
+        })?;
+    }
     cluster.stop().await;
     Ok(report)
+}
+
+/// Starts a handler's process. Returns a bot that uses it, and a guard that stops it.
+async fn start(command: &[String]) -> Result<(BotBuilder, impl Sized + use<>), Fault> {
+    let handler = Handler::new(HandlerSettings::default(), command)?;
+    let starting = handler.clone();
+    let process = tokio::task::spawn_blocking(move || starting.start(Mode::Quiet, false)).await??;
+    let any_port = HostPort { host: "127.0.0.1".to_owned(), port: 0 };
+    let turns = handler.listen_for_turns(&any_port, &any_port.host)?;
+    let manifest = handler.follow_manifest();
+    Ok((handler.http.install(Bot::builder()), (manifest, turns, process, handler)))
 }
 
 /// Adds one variant to the report. Returns its mean messages per second, and its p50 at one client in milliseconds.

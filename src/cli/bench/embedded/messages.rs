@@ -94,11 +94,16 @@ impl User {
 
     /// One message and its reply.
     pub(super) async fn says(&mut self) -> Result<(), Fault> {
+        self.sends("next", PATIENCE).await
+    }
+
+    /// Sends a text and waits for its reply.
+    pub(super) async fn sends(&mut self, text: &str, timeout: Duration) -> Result<(), Fault> {
         self.said += 1;
         let id = format!("{}-{}", self.chat.chat, self.said);
         let link = &self.links[self.said as usize % self.links.len()];
-        link.deliver(vec![Message::text(&id, self.chat.clone(), "next")]).await?;
-        match tokio::time::timeout(PATIENCE, self.heard.recv()).await? {
+        link.deliver(vec![Message::text(&id, self.chat.clone(), text)]).await?;
+        match tokio::time::timeout(timeout, self.heard.recv()).await? {
             Some(answered) if answered == id => Ok(()),
             other => {
                 Err(format!("expected the reply to message {id}, but received {other:?}").into())
@@ -119,15 +124,12 @@ pub(crate) struct Messages {
     pub(super) cpu: CpuTime,
 }
 
-/// Runs a bot on the node of this process and talks to it.
-pub(crate) async fn through_bot(
+/// Starts a bot on the node of this process.
+pub(super) async fn start_bot(
     cluster: &Cluster,
     namespace: &str,
     bot: BotBuilder,
-    chats: usize,
-    in_flight: usize,
-    length: Duration,
-) -> Result<Messages, Fault> {
+) -> Result<(Bot, Ears), Fault> {
     let store = GroupStore::new(cluster.group(), Prefix::new(namespace)?);
     let coordinator = store.coordinator(CoordinatorOptions::default());
     let ears = Ears::default();
@@ -138,6 +140,19 @@ pub(crate) async fn through_bot(
         .build()
         .await?;
     bot.start().await?;
+    Ok((bot, ears))
+}
+
+/// Runs a bot on the node of this process and talks to it.
+pub(crate) async fn through_bot(
+    cluster: &Cluster,
+    namespace: &str,
+    bot: BotBuilder,
+    chats: usize,
+    in_flight: usize,
+    length: Duration,
+) -> Result<Messages, Fault> {
+    let (bot, ears) = start_bot(cluster, namespace, bot).await?;
 
     let mut alone = User::new(vec![bot.link()], &ears, "alone".to_owned());
     alone.says().await?;

@@ -6,6 +6,7 @@
 mod api;
 mod cluster;
 mod cpu;
+mod forms;
 pub(crate) mod handler;
 mod limits;
 mod load;
