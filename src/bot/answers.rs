@@ -5,6 +5,8 @@
 pub(crate) struct AnswerOptions {
     /// Replaces the built-in notice about an inactive button.
     pub(crate) inactive_button_message: Option<String>,
+    /// Replaces the built-in notice that a conversation is held.
+    pub(crate) held_message: Option<String>,
     /// Whether routes receive every item of an album.
     pub(crate) routes_album_items: bool,
     /// Whether group messages that do not address the bot are ignored.
@@ -33,6 +35,77 @@ const NOTICES: [(&str, &str, &str); 11] = [
     ("tr", "Bu düğme artık etkin değil.", "Bu düğmenin süresi dolmuş veya başkası için."),
     ("uk", "Ця кнопка більше не активна.", "Ця кнопка застаріла або призначена не вам."),
 ];
+
+/// The runtime's notices about a conversation, in one language.
+pub(crate) struct ConversationNotices {
+    pub(crate) held: &'static str,
+    pub(crate) canceled: &'static str,
+    pub(crate) busy: &'static str,
+}
+
+impl ConversationNotices {
+    pub(crate) fn of(lang: Option<&str>) -> Self {
+        let language = lang.and_then(|tag| tag.split(['-', '_']).next()).unwrap_or_default();
+        let (held, canceled, busy) = match &*language.to_ascii_lowercase() {
+            "de" => (
+                "Dieses Gespräch ist wegen einer Störung pausiert. /cancel beendet es.",
+                "Abgebrochen.",
+                "Die vorherige Anfrage ist noch offen.",
+            ),
+            "es" => (
+                "Esta conversación está en pausa por un problema nuestro. Usa /cancel para salir.",
+                "Cancelado.",
+                "Tu solicitud anterior sigue abierta.",
+            ),
+            "fr" => (
+                "Cette conversation est en pause suite à un incident. /cancel y met fin.",
+                "Annulé.",
+                "Votre demande précédente est toujours en cours.",
+            ),
+            "it" => (
+                "Questa conversazione è in pausa per un nostro problema. Usa /cancel per uscire.",
+                "Annullato.",
+                "La richiesta precedente è ancora aperta.",
+            ),
+            "nl" => (
+                "Dit gesprek is gepauzeerd door een storing. Stuur /cancel om te stoppen.",
+                "Geannuleerd.",
+                "Je vorige verzoek staat nog open.",
+            ),
+            "pl" => (
+                "Rozmowa jest wstrzymana z powodu usterki. Wyślij /cancel, aby ją zakończyć.",
+                "Anulowano.",
+                "Poprzednia sprawa jest nadal w toku.",
+            ),
+            "pt" => (
+                "Esta conversa está em pausa por um problema nosso. Envie /cancel para sair.",
+                "Cancelado.",
+                "O pedido anterior ainda está aberto.",
+            ),
+            "ru" => (
+                "Диалог приостановлен из-за сбоя. Отправьте /cancel, чтобы завершить его.",
+                "Отменено.",
+                "Предыдущий запрос ещё не завершён.",
+            ),
+            "tr" => (
+                "Bu görüşme bir sorun nedeniyle duraklatıldı. Bitirmek için /cancel gönderin.",
+                "İptal edildi.",
+                "Önceki isteğiniz hâlâ açık.",
+            ),
+            "uk" => (
+                "Розмову призупинено через збій. Надішліть /cancel, щоб завершити її.",
+                "Скасовано.",
+                "Попередній запит ще не завершено.",
+            ),
+            _ => (
+                "This conversation is paused until we fix a problem. Send /cancel to end it.",
+                "Canceled.",
+                "Your previous request is still open.",
+            ),
+        };
+        Self { held, canceled, busy }
+    }
+}
 
 impl AnswerOptions {
     /// Returns the notice for a tap on an inactive button, or `None` if the author turned it off.

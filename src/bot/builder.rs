@@ -2,6 +2,7 @@
 
 mod answers;
 mod checks;
+mod deploy_check;
 mod outgoing;
 mod overrides;
 mod page;
@@ -430,6 +431,7 @@ impl BotBuilder {
             platforms: providers.iter().map(|(id, one)| (id.clone(), one.platform())).collect(),
             providers,
             clock: carriers.coordinator.clock(),
+            update_queues: Default::default(),
             running_calls: RunningCalls::new(carriers.coordinator.clock()),
             calendar: Calendar { zone, clock: carriers.coordinator.clock() },
             scheduler: self.scheduler.unwrap_or_else(|| carriers.coordinator.clone()),

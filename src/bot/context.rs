@@ -41,6 +41,18 @@ pub struct Ctx {
     sends: u32,
     posts: u32,
     entering: Option<Entering>,
+    /// `false` once the conversation that the turn found has ended.
+    pub(crate) sees_conversation: bool,
+}
+
+/// The conversation that waits while a handler runs. See [`Ctx::waiting`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct WaitingConversation {
+    /// The flow's name.
+    pub name: String,
+    /// The conversation's [id](crate::Convo::conversation_id).
+    pub id: String,
 }
 
 impl fmt::Debug for Ctx {
@@ -61,6 +73,7 @@ impl Ctx {
             sends: 0,
             posts: 0,
             entering: None,
+            sees_conversation: true,
         }
     }
 
@@ -303,6 +316,16 @@ impl Ctx {
         }
         self.entering = Some(Entering { flow: flow.name(), state: Box::new(state) });
         Ok(())
+    }
+
+    /// Returns the chat's open conversation, if there is one.
+    ///
+    /// While that conversation sleeps or waits for a signal, only an
+    /// [`anywhere`](crate::Route::anywhere) route can enter another flow. Check this before you take
+    /// a payment that the new flow has to complete.
+    pub fn waiting(&self) -> Option<WaitingConversation> {
+        let (name, id) = self.scope.found_conversation().filter(|_| self.sees_conversation)?;
+        Some(WaitingConversation { name, id })
     }
 
     /// Makes an external call and records its result, so that no other attempt at this message

@@ -143,6 +143,18 @@ pub enum ConvoError {
     /// The step cannot wait for a signal.
     #[error(transparent)]
     Signal(#[from] SignalError),
+    /// The step cannot store another answer, sleep or signal. If the step returns this error, the
+    /// conversation ends, and the user is notified.
+    #[error(
+        "the conversation has reached the limit of {max} answers, sleeps and signals or \
+         {bytes_max} bytes in one step; continue with `enter`, or in Rust with `goto`"
+    )]
+    TooLong {
+        /// The maximum number of stored answers, timeouts, sleeps and signals.
+        max: usize,
+        /// The limit on their total size in bytes.
+        bytes_max: usize,
+    },
     /// The data passed to [`Ask::about`](crate::bot::Ask::about) cannot be serialized.
     #[error("failed to serialize the question's `about`: {why}; pass data that JSON can represent")]
     InvalidAbout {

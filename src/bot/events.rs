@@ -156,6 +156,16 @@ pub enum Event {
         /// The number of answers that were dropped.
         count: usize,
     },
+    /// A conversation is held because its code no longer matches its history. It continues by
+    /// itself when matching code is deployed.
+    ConversationHeld {
+        /// The chat key.
+        key: String,
+        /// The conversation's name.
+        name: String,
+        /// The difference, and how to fix it.
+        why: String,
+    },
     /// A conversation had no open question for a user's message, and no route handled the message.
     /// See [`Flow::busy_message`](super::Flow::busy_message).
     MessageUnhandled {
@@ -312,6 +322,9 @@ fn trace(event: &Event) {
                 key = %shown(key), %flow, %step, count,
                 "a resumed step asked a different question, so stored answers were dropped"
             );
+        }
+        Event::ConversationHeld { key, name, why } => {
+            tracing::error!(key = %shown(key), conversation = %name, %why, "a conversation is held");
         }
         Event::MessageUnhandled { key, flow, id } => {
             tracing::info!(

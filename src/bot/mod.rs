@@ -123,6 +123,7 @@ pub(crate) mod runtime;
 pub(crate) mod schedule;
 pub(crate) mod services;
 pub(crate) mod turn;
+pub(crate) mod update_queue;
 pub(crate) mod user_state;
 pub(crate) mod work_metrics;
 
@@ -140,15 +141,15 @@ use turn::runtime::Runtime;
 
 pub use activity::ActivitySlot;
 pub use admin::PeopleError;
-pub use admin::chat_status::{ChatStatus, ConversationStatus};
+pub use admin::chat_status::{CallSummary, ChatStatus, ConversationStatus, HoldStatus};
 pub use admin::signal::SendSignal;
 pub use builder::BotBuilder;
 pub use calls::{AtMostOnce, Call, CallError, Once, RunningCall};
 pub use chat_state::ChatState;
-pub use context::Ctx;
+pub use context::{Ctx, WaitingConversation};
 pub use conversation::{
-    Ask, Convo, Dialogue, Flow, FlowId, Idle, Next, Script, State, Steps, Verify, WaitFor,
-    WaitWithin, Within,
+    Ask, Convo, Dialogue, First, Flow, FlowId, Idle, Next, OrSignal, Script, State, Steps, Verify,
+    WaitFor, WaitWithin, Within,
 };
 pub use coordination::Coordination;
 pub use delivery::undelivered::Undelivered;

@@ -23,6 +23,8 @@ pub struct BotOverrides {
     pub time_zone: Option<String>,
     /// Whether the bot ignores group messages that do not address it.
     pub require_mention: Option<bool>,
+    /// Replaces [`held_message`](crate::BotBuilder::held_message).
+    pub held_message: Option<String>,
 }
 
 /// The current settings of a route. See [`Route::overrides`](crate::Route::overrides).

@@ -14,6 +14,7 @@ use super::host::Host;
 use super::tokens::{Call, Caller, OpResult};
 use super::wire::op::{OnceBegin, Op, StreamBegin};
 use super::wire::outcome::Outcome;
+use crate::bot::calls::failure::Effect;
 use crate::bot::{self, Result, Streamed};
 
 fn run(key: &str) -> Value {
@@ -24,7 +25,7 @@ fn run(key: &str) -> Value {
 async fn nested(host: &Host<'_>, input: Input, end: &'static str) -> Result {
     match input {
         Input::End(_) => Err(HandlerError::Unfinished(end).into()),
-        Input::Call(Call { op: Op::Query(query), caller }) => {
+        Input::Call(Call { op: Op::Query(query), caller, .. }) => {
             caller.respond_with(host.query(query).await)
         }
         Input::Call(Call { caller, .. }) => caller.respond(Err(OpError::misplaced(format!(
@@ -44,30 +45,45 @@ enum Waiting {
     },
 }
 
+/// Returns `None` if the call was deferred.
 pub(super) async fn once(
     host: &Host<'_>,
     exchange: &mut Exchange,
     begin: OnceBegin,
     caller: Caller,
-) -> Result<OpResult> {
+) -> Result<Option<OpResult>> {
     let mut waiting = Waiting::Begin(caller);
     let slot = &mut waiting;
-    let mut once = host.once(begin.name, |call| async move {
-        if let Waiting::Begin(caller) = std::mem::replace(slot, Waiting::Nothing) {
-            caller.respond(Ok(run(call.key())))?;
-        }
-        loop {
-            match exchange.next().await? {
-                Input::Call(Call { op: Op::OnceEnd(result), caller }) => {
-                    *slot = Waiting::End { caller, has_failed: result.is_err() };
-                    return Ok(result?);
-                }
-                input => nested(host, input, "once_end").await?,
+    let mut once = host
+        .once(begin.name, |call| async move {
+            if let Waiting::Begin(caller) = std::mem::replace(slot, Waiting::Nothing) {
+                caller.respond(Ok(run(call.key())))?;
             }
-        }
-    });
+            loop {
+                match exchange.next().await? {
+                    Input::Call(Call { op: Op::OnceEnd(result), caller, .. }) => {
+                        *slot = Waiting::End {
+                            caller,
+                            has_failed: result
+                                .as_ref()
+                                .is_err_and(|error| error.effect != Effect::Complete),
+                        };
+                        return Ok(result?);
+                    }
+                    input => nested(host, input, "once_end").await?,
+                }
+            }
+        })
+        .remote(begin.lane);
     if let Some(about) = &begin.about {
         once = once.about(about);
+    }
+    if begin.may_defer && once.is_contested() {
+        drop(once);
+        if let Waiting::Begin(caller) = waiting {
+            caller.respond(Ok(json!({"status": "deferred"})))?;
+        }
+        return Ok(None);
     }
     let result = if begin.at_most_once { once.at_most_once().await } else { once.await.map(Some) };
     let result = match result {
@@ -82,7 +98,7 @@ pub(super) async fn once(
         Waiting::End { caller, .. } => caller.respond(result.clone().map(|_| Value::Null))?,
         Waiting::Nothing => {}
     }
-    Ok(result)
+    Ok(Some(result))
 }
 
 /// An item of a stream. A stream whose channel closes before `End` has failed, so that a part of an answer is never
@@ -181,14 +197,14 @@ async fn feed(
             return Ok(Fed::Canceled);
         };
         match input {
-            Input::Call(Call { op: Op::StreamDelta(text), caller }) => {
+            Input::Call(Call { op: Op::StreamDelta(text), caller, .. }) => {
                 if let Some(text) = text {
                     has_text |= !text.trim().is_empty();
                     slot.send(Chunk::Text(text));
                 }
                 caller.respond(Ok(json!({"stopped": false})))?;
             }
-            Input::Call(Call { op: Op::StreamEnd(ending), caller }) => {
+            Input::Call(Call { op: Op::StreamEnd(ending), caller, .. }) => {
                 let has_failed = ending.is_err();
                 slot.send(match ending {
                     Err(why) => Chunk::Failed(why),
@@ -215,10 +231,10 @@ async fn report_cancellation(
 ) -> Result {
     loop {
         match exchange.next().await? {
-            Input::Call(Call { op: Op::StreamDelta(_), caller }) if result.is_ok() => {
+            Input::Call(Call { op: Op::StreamDelta(_), caller, .. }) if result.is_ok() => {
                 caller.respond(Ok(json!({"stopped": true})))?;
             }
-            Input::Call(Call { op: Op::StreamDelta(_) | Op::StreamEnd(_), caller }) => {
+            Input::Call(Call { op: Op::StreamDelta(_) | Op::StreamEnd(_), caller, .. }) => {
                 return caller.respond(result.clone());
             }
             input => nested(host, input, "stream_end").await?,

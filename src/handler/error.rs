@@ -1,6 +1,10 @@
 //! The errors of the setup, of a request to the handler, and of an operation.
 
+use serde_json::{Value, json};
+
 use super::wire::field::Invalid;
+use crate::bot::calls::failure::{Effect, Failure};
+use crate::bot::conversation::log::Closure;
 use crate::bot::{BoxError, CallError, ConvoError, NoRetry, ReplyError, StreamError};
 
 /// An invalid setting of an [`HttpHandler`](super::HttpHandler).
@@ -47,11 +51,17 @@ pub(super) enum HandlerError {
     #[error("failed to apply a line of the handler's response: {0}")]
     Operation(String),
     #[error(
-        "the conversation differs from its previous run at {found}; after a deploy, the retry \
-         continues it with the new code; otherwise, make its questions and calls deterministic, \
-         or give a question whose wording varies an `id`"
+        "the conversation differs from its previous run, and cannot be replayed without \
+         durability; make its questions and calls deterministic"
     )]
-    Diverged { found: String },
+    Diverged,
+    #[error(
+        "the handler has no conversation with this name; register it again under its previous \
+         name, or end the conversation"
+    )]
+    UnknownConversation,
+    #[error("the handler cannot use a recorded value: {0}")]
+    Mismatch(String),
 }
 
 /// The error response to an operation.
@@ -69,6 +79,12 @@ pub(super) enum OpError {
     Busy,
     /// The Rust API returned an error.
     Failed { message: String, may_retry: bool },
+    /// A recorded call has failed in the handler.
+    Call(Box<Failure>),
+    /// The conversation exceeds a limit.
+    TooLong(String),
+    /// The conversation is ending, and can only clean up.
+    Closed(Closure),
 }
 
 impl OpError {
@@ -78,7 +94,18 @@ impl OpError {
     }
 
     pub(super) fn failed(error: impl Into<BoxError>) -> Self {
-        let error = error.into();
+        let error = match error.into().downcast::<Failure>() {
+            Ok(failure) => return Self::Call(failure),
+            Err(error) => error,
+        };
+        if matches!(error.downcast_ref(), Some(ConvoError::TooLong { .. }))
+            || matches!(
+                error.downcast_ref(),
+                Some(CallError::TooMany { .. } | CallError::Full { .. })
+            )
+        {
+            return Self::TooLong(error.to_string());
+        }
         if matches!(error.downcast_ref(), Some(ReplyError::LeaseLost { .. }))
             || matches!(error.downcast_ref(), Some(ConvoError::LeaseLost { .. }))
             || matches!(error.downcast_ref(), Some(CallError::LeaseLost { .. }))
@@ -99,7 +126,9 @@ impl OpError {
             Self::Expired => (401, "expired"),
             Self::Suspended => (409, "suspended"),
             Self::TooLarge => (413, "too_large"),
-            Self::Failed { .. } => (422, "failed"),
+            Self::Failed { .. } | Self::Call(_) | Self::TooLong(_) => (422, "failed"),
+            Self::Closed(Closure::Canceled) => (410, "canceled"),
+            Self::Closed(Closure::TimedOut) => (410, "timed_out"),
             Self::Busy => (429, "busy"),
         }
     }
@@ -121,8 +150,30 @@ impl OpError {
             Self::Busy => "too many operations of this turn are in flight; wait for each result \
                            before you send the next operation"
                 .to_owned(),
-            Self::Failed { message, .. } => message.clone(),
+            Self::Failed { message, .. } | Self::TooLong(message) => message.clone(),
+            Self::Call(failure) => failure.message.clone(),
+            Self::Closed(closure) => ConvoError::from(*closure).to_string(),
         }
+    }
+
+    /// Returns the body of the response.
+    pub(super) fn body(&self) -> Value {
+        let mut error = json!({"code": self.code().1, "message": self.message()});
+        match self {
+            Self::Invalid(Invalid { field, .. }) if !field.is_empty() => {
+                error["field"] = json!(field)
+            }
+            Self::Expired => error["field"] = json!("Authorization"),
+            Self::Failed { may_retry: false, .. } => error["retry"] = json!(false),
+            Self::TooLong(_) => (error["retry"], error["too_long"]) = (json!(false), json!(true)),
+            Self::Call(failure) => {
+                (error["error_data"], error["effect"]) =
+                    (failure.data.clone(), json!(failure.effect));
+                error["retry"] = json!(failure.effect == Effect::Unknown);
+            }
+            _ => {}
+        }
+        json!({ "error": error })
     }
 
     /// Converts the error of a line, which has no response, into the error of its turn.

@@ -18,7 +18,7 @@ use super::monitor::{Monitor, down};
 use super::response::{self, Part};
 use super::tokens::{Call, Caller, Token, Tokens};
 use super::wire::REPLIES_MAX;
-use super::wire::op::Action;
+use super::wire::op::{Action, Progress};
 use super::wire::outcome::Outcome;
 use super::wire::request::Request;
 use crate::bot::Result;
@@ -49,6 +49,8 @@ pub(super) struct Exchange {
     parts: BoxStream<'static, Result<Part>>,
     unread: Option<Input>,
     replies: usize,
+    /// Whether the response has ended with a wait.
+    pub(super) is_complete: bool,
     slot: OwnedSemaphorePermit,
 }
 
@@ -74,7 +76,7 @@ impl Client {
         let body = request.encode(&url, &token.text())?;
         let response = self.monitor.endpoint.send(Method::POST, body);
         let parts = response::parts(self.monitor.clone(), response);
-        Ok(Exchange { token, parts, unread: None, replies: 0, slot: slot? })
+        Ok(Exchange { token, parts, unread: None, replies: 0, is_complete: false, slot: slot? })
     }
 }
 
@@ -88,7 +90,11 @@ impl Exchange {
             biased;
             Some(call) = self.token.calls.recv() => Ok(Input::Call(*call)),
             part = self.parts.next() => Ok(match part.ok_or(HandlerError::NoEnd)?? {
-                Part::Op(op) => Input::Call(Call { op, caller: Caller::Line }),
+                Part::Op(op) => Input::Call(Call { op, progress: Progress::default(), caller: Caller::Line }),
+                Part::End(Outcome { wait: Some(wait), .. }) => {
+                    self.is_complete = true;
+                    Input::Call(Call { op: wait.0, progress: wait.1, caller: Caller::Line })
+                }
                 Part::End(outcome) => Input::End(outcome),
             }),
         }
@@ -114,6 +120,9 @@ impl Exchange {
 
     /// Revokes the token, and discards the response in the background, so that its connection can be reused.
     pub(super) fn abandon(self) {
+        if self.is_complete {
+            return;
+        }
         let Self { mut parts, slot, .. } = self;
         // The task has no effect and a time limit, so nothing waits for it.
         drop(crate::task::spawn(async move {

@@ -21,6 +21,8 @@ pub(super) async fn handle(client: &Client, ctx: &mut Ctx, with_person: bool) ->
         state: &state,
         conversation: None,
         with_person,
+        waiting: ctx.waiting(),
+        transcript: &[],
     };
     let mut exchange = client.post(&request).await?;
     let Served::End(outcome) = serve(&mut Host::Message(ctx), &mut exchange, None).await? else {
@@ -28,7 +30,7 @@ pub(super) async fn handle(client: &Client, ctx: &mut Ctx, with_person: bool) ->
     };
     drop(exchange);
     client.monitor.catch_up().await;
-    let Outcome { say, state: returned, enter } = outcome;
+    let Outcome { say, state: returned, enter, .. } = outcome;
     if let Some(returned) = returned.filter(|returned| *returned != state) {
         ctx.chat_state::<Value>().set(&returned)?;
         state = returned;

@@ -22,7 +22,7 @@
 //! # Ok(()) }
 //! ```
 
-// This module acts only through the public API of `bot`, so a remote handler has the guarantees of a Rust handler.
+// This module acts through `Ctx` and `Convo`, so a remote handler has the guarantees of a Rust handler.
 //
 // `message` and `conversation` start an `exchange`. `serve` takes its operations, which come from `routes` or from the
 // lines of the `response`, and executes them through `host`, `calls` and `waits`.
@@ -38,6 +38,7 @@ mod monitor;
 mod response;
 mod routes;
 mod serve;
+mod shared;
 mod tokens;
 mod transcript;
 mod waits;
@@ -130,6 +131,7 @@ impl HttpHandler {
                     failure_message: manifest.failure_message.clone(),
                     time_zone: manifest.time_zone.clone(),
                     require_mention: manifest.require_mention,
+                    held_message: manifest.held_message.clone(),
                 })
             })
     }

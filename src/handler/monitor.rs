@@ -166,7 +166,7 @@ impl Monitor {
 impl Known {
     fn update(&mut self, fetched: Fetched) {
         let was_blocked = self.blocked.take();
-        self.is_outdated = false;
+        let was_outdated = std::mem::take(&mut self.is_outdated);
         match fetched {
             Fetched::Manifest(manifest) => {
                 self.revision = manifest.revision.clone().or(self.revision.take());
@@ -174,6 +174,12 @@ impl Known {
                 (self.is_reachable, self.fails_on_get) = (true, false);
             }
             Fetched::NoManifest => {
+                if self.revision.is_some() && was_outdated {
+                    tracing::warn!(
+                        "the handler has a manifest, but its URL does not serve it, so options \
+                         such as cancel words are ignored; route GET requests to the bot too"
+                    );
+                }
                 (self.manifest, self.has_manifest) = (Arc::default(), false);
                 (self.is_reachable, self.fails_on_get) = (true, false);
             }

@@ -68,7 +68,8 @@ async fn failure(monitor: &Monitor, response: Response<Incoming>) -> BoxError {
     let (head, body) = response.into_parts();
     let body = tokio::time::timeout(ERROR_TIMEOUT, Limited::new(body, ERROR_BYTES_MAX).collect());
     let body = body.await.ok().and_then(Result::ok).map(|body| body.to_bytes());
-    let Failure { mut message, may_retry } = Failure::parse(&body.unwrap_or_default());
+    let Failure { mut message, may_retry, is_unknown, is_mismatch } =
+        Failure::parse(&body.unwrap_or_default());
     let status = head.status.as_u16();
     message.push_str(match status {
         300..=399 => "; redirects are not followed, so set the handler URL to the final address",
@@ -76,12 +77,17 @@ async fn failure(monitor: &Monitor, response: Response<Incoming>) -> BoxError {
         404 | 405 => "; check that the handler accepts POST requests at the handler URL's path",
         _ => "",
     });
+    let mismatch = is_mismatch.then(|| HandlerError::Mismatch(message.clone()));
     let error = HandlerError::Status { status, message };
     if matches!(status, 300..=399 | 401 | 403 | 503) {
         return monitor.report_outage(error.to_string()).into();
     }
     monitor.report_response(&head.headers);
+    if let Some(mismatch) = mismatch {
+        return mismatch.into();
+    }
     match head.headers.get(RETRY_AFTER) {
+        _ if is_unknown => HandlerError::UnknownConversation.into(),
         _ if !may_retry => NoRetry::new(error).into(),
         Some(delay) => RetryAfter::from_header(delay).because(error).into(),
         None => error.into(),

@@ -17,8 +17,8 @@ use serde_json::json;
 use super::error::OpError;
 use super::tokens::{Answer, Tokens, Turn};
 use super::wire::BODY_BYTES_MAX;
-use super::wire::field::Invalid;
-use super::wire::op::{Op, Query};
+use super::wire::field::{Field, Invalid};
+use super::wire::op::{Op, Progress, Query};
 use crate::provider::bearer;
 
 /// The OpenAPI 3.1 description of the handler protocol.
@@ -53,12 +53,14 @@ async fn operation(
     // The body of a request without a token is never read.
     let turn = turn(&tokens, &headers)?;
     let reading = Limited::new(body, BODY_BYTES_MAX).collect();
-    let op = match tokio::time::timeout(BODY_TIMEOUT, reading).await {
-        Ok(Ok(body)) => Op::parse(&body.to_bytes()).map_err(OpError::Invalid)?,
+    let (op, progress) = match tokio::time::timeout(BODY_TIMEOUT, reading).await {
+        Ok(Ok(body)) => {
+            Field::parse(&body.to_bytes()).and_then(Op::read).map_err(OpError::Invalid)?
+        }
         Ok(Err(error)) if error.is::<LengthLimitError>() => return Err(OpError::TooLarge),
         _ => return Err(invalid("", "the body was truncated or timed out; send it again")),
     };
-    turn.execute(op).await
+    turn.execute(op, progress).await
 }
 
 #[derive(Deserialize)]
@@ -77,7 +79,7 @@ async fn file(
         message.map_err(|_| invalid("message", "expected percent-encoded UTF-8"))?;
     let options = options.map_err(|_| invalid("bytes_max", "expected a whole number"))?;
     let bytes_max = options.bytes_max.unwrap_or(u64::MAX).min(BODY_BYTES_MAX as u64);
-    turn.execute(Op::Query(Query::File { message, bytes_max })).await
+    turn.execute(Op::Query(Query::File { message, bytes_max }), Progress::default()).await
 }
 
 impl IntoResponse for Answer {
@@ -91,18 +93,8 @@ impl IntoResponse for Answer {
 
 impl IntoResponse for OpError {
     fn into_response(self) -> Response {
-        let (status, code) = self.code();
-        let mut error = json!({"code": code, "message": self.message()});
-        match &self {
-            Self::Invalid(Invalid { field, .. }) if !field.is_empty() => {
-                error["field"] = json!(field);
-            }
-            Self::Expired => error["field"] = json!("Authorization"),
-            Self::Failed { may_retry: false, .. } => error["retry"] = json!(false),
-            _ => {}
-        }
-        let status = StatusCode::from_u16(status).expect("each code has a valid status");
-        let mut response = (status, Json(json!({ "error": error }))).into_response();
+        let status = StatusCode::from_u16(self.code().0).expect("each code has a valid status");
+        let mut response = (status, Json(self.body())).into_response();
         if status == StatusCode::UNAUTHORIZED {
             response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }

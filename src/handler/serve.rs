@@ -6,6 +6,7 @@ use super::calls;
 use super::error::{HandlerError, OpError};
 use super::exchange::{Exchange, Input};
 use super::host::Host;
+use super::shared::{self, Previous};
 use super::tokens::{Call, Caller, OpResult};
 use super::transcript::{Key, Transcript};
 use super::wire::op::{Op, Query, Wait};
@@ -17,7 +18,17 @@ use crate::content::Content;
 pub(super) enum Served {
     End(Outcome),
     /// A conversation has reached a new wait.
-    Wait(Wait, Key, Caller),
+    Wait(Waiting),
+    /// The handler has not repeated the transcript.
+    Differs,
+}
+
+pub(super) struct Waiting {
+    pub(super) wait: Wait,
+    pub(super) cleans_up: bool,
+    pub(super) key: Key,
+    pub(super) tag: Option<String>,
+    pub(super) caller: Caller,
 }
 
 /// Executes operations until the response ends or the conversation waits. Only a conversation has a transcript.
@@ -26,29 +37,53 @@ pub(super) async fn serve(
     exchange: &mut Exchange,
     mut transcript: Option<&mut Transcript>,
 ) -> Result<Served> {
+    let mut previous = None;
     loop {
-        let Call { op, caller } = match exchange.next().await? {
+        let Call { op, progress, caller } = match exchange.next().await? {
             Input::Call(call) => call,
-            Input::End(_) if transcript.is_some_and(|transcript| transcript.is_replaying()) => {
-                return Err(HandlerError::Diverged { found: "its end".to_owned() }.into());
+            Input::End(outcome) => {
+                let differs = transcript.is_some_and(|transcript| {
+                    transcript.skip(outcome.replayed);
+                    transcript.is_replaying()
+                });
+                return Ok(if differs { Served::Differs } else { Served::End(outcome) });
             }
-            Input::End(outcome) => return Ok(Served::End(outcome)),
         };
-        let key = transcript.as_ref().and_then(|_| Key::of(&op));
-        if let (Some(transcript), Some(key)) = (&mut transcript, &key)
-            && let Some(result) = transcript.recall(key)?
-        {
+        transcript.iter_mut().for_each(|transcript| transcript.skip(progress.replayed));
+        let Some((key, transcript)) =
+            transcript.as_deref_mut().and_then(|known| Some((Key::of(&op)?, known)))
+        else {
+            // Boxed, so that a turn without operations has a small future.
+            Box::pin(execute(host, exchange, op, caller, &mut previous)).await?;
+            continue;
+        };
+        if transcript.is_replaying() {
+            let Some(result) = transcript.recall(key).filter(|_| !exchange.is_complete) else {
+                return Ok(Served::Differs);
+            };
             caller.respond(result)?;
             continue;
         }
-        let (op, key) = match (op, key) {
-            (Op::Wait(wait), Some(key)) => return Ok(Served::Wait(wait, key, caller)),
-            other => other,
+        if let Err(error) = transcript.check_limits() {
+            caller.respond(Err(error))?;
+            continue;
+        }
+        let (tag, is_stream) = (progress.tag, matches!(op, Op::StreamBegin(_)));
+        let result = match op {
+            Op::Wait(wait, cleans_up) => {
+                return Ok(Served::Wait(Waiting { wait, cleans_up, key, tag, caller }));
+            }
+            Op::Query(Query::IsStopped) => {
+                let result = Ok(transcript.is_stopped.into());
+                caller.respond(result.clone())?;
+                Some(result)
+            }
+            op => Box::pin(execute(host, exchange, op, caller, &mut previous)).await?,
         };
-        // Boxed, so that a turn without operations has a small future.
-        let result = Box::pin(execute(host, exchange, op, caller)).await?;
-        if let (Some(transcript), Some(key)) = (&mut transcript, key) {
-            transcript.record(key, result);
+        if let Some(result) = result {
+            transcript.is_stopped |=
+                is_stream && result.as_ref().is_ok_and(|ended| ended["stopped"] == true);
+            transcript.record(key, tag, result);
         }
     }
 }
@@ -59,10 +94,21 @@ async fn execute(
     exchange: &mut Exchange,
     op: Op,
     caller: Caller,
-) -> Result<OpResult> {
+    previous: &mut Option<Previous>,
+) -> Result<Option<OpResult>> {
+    let continued = previous.take().filter(|_| matches!(op, Op::Shared(_)));
     let result = match op {
+        Op::Shared(op) => {
+            let executed = Box::pin(shared::execute(host, *op, continued)).await;
+            executed.map_err(OpError::failed).map(|(result, next)| {
+                *previous = next;
+                result
+            })
+        }
         Op::OnceBegin(begin) => return calls::once(host, exchange, begin, caller).await,
-        Op::StreamBegin(begin) => return calls::stream(host, exchange, begin, caller).await,
+        Op::StreamBegin(begin) => {
+            return calls::stream(host, exchange, begin, caller).await.map(Some);
+        }
         Op::Action(action) => match exchange.count_reply(&action) {
             Ok(()) => host.act(*action).await,
             Err(error) => Err(error),
@@ -70,7 +116,7 @@ async fn execute(
         Op::Query(Query::History) => host.history().await,
         Op::Query(query) => {
             caller.respond_with(host.query(query).await)?;
-            return Ok(Ok(Value::Null));
+            return Ok(None);
         }
         // An earlier attempt has recorded this stream.
         Op::StreamDelta(_) | Op::StreamEnd(_) if caller.is_line() => Ok(Value::Null),
@@ -78,12 +124,12 @@ async fn execute(
             Err(OpError::misplaced("no stream is running; send `stream_begin` first"))
         }
         Op::OnceEnd(_) => Err(OpError::misplaced("no call is running; send `once_begin` first")),
-        Op::Wait(_) => Err(OpError::misplaced(
+        Op::Wait(..) => Err(OpError::misplaced(
             "only a conversation can ask, sleep or wait; start one with `enter` in the response",
         )),
     };
     caller.respond(result.clone())?;
-    Ok(result)
+    Ok(Some(result))
 }
 
 /// Sends the replies of a response.

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
 use super::error::OpError;
-use super::wire::op::Op;
+use super::wire::op::{Op, Progress};
 use crate::bot::Result;
 
 /// The number of operations that can wait for one turn.
@@ -28,13 +28,14 @@ pub(super) enum Answer {
 /// An operation that waits for its result.
 pub(super) struct Call {
     pub(super) op: Op,
+    pub(super) progress: Progress,
     pub(super) caller: Caller,
 }
 
 /// The recipient of an operation's result. If it is dropped, the handler receives `expired`.
 pub(super) enum Caller {
     Request(oneshot::Sender<Result<Answer, OpError>>),
-    /// A line of the response, which cannot receive anything.
+    /// A line of the response or its `wait`, which cannot receive anything.
     Line,
 }
 
@@ -88,9 +89,9 @@ impl Tokens {
 }
 
 impl Turn {
-    pub(super) async fn execute(&self, op: Op) -> Result<Answer, OpError> {
+    pub(super) async fn execute(&self, op: Op, progress: Progress) -> Result<Answer, OpError> {
         let (sender, result) = oneshot::channel();
-        match self.0.try_send(Box::new(Call { op, caller: Caller::Request(sender) })) {
+        match self.0.try_send(Box::new(Call { op, progress, caller: Caller::Request(sender) })) {
             Ok(()) => result.await.unwrap_or(Err(OpError::Expired)),
             Err(mpsc::error::TrySendError::Full(_)) => Err(OpError::Busy),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(OpError::Expired),

@@ -4,164 +4,124 @@
 //! transcript leads the handler to the point at which the future is. It is never stored: on another replica, the
 //! runtime replays the flow, which rebuilds the transcript.
 //!
-//! The rules are those of the runtime's replay. Waits must occur in the same order. Between two waits, a call is found
-//! by its name, and a new reply is skipped. Any other difference fails the attempt, and the runtime's replay decides in
-//! the next one.
+//! The transcript is only a cache, and has no replay rules. If the handler does not repeat exactly the same operations,
+//! the runtime replays the flow and decides what the difference means.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::error::{HandlerError, OpError};
+use super::error::OpError;
 use super::tokens::OpResult;
-use super::wire::op::{Action, Op, Query, Wait};
+use super::wire::op::{Action, Op, Query, Shared, Wait};
 
-const ENTRIES_MAX: usize = 4_096;
-const BYTES_MAX: usize = 8 * 1024 * 1024;
+const ENTRIES_MAX: usize = 32_768;
+const BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The part of the transcript that a request contains. With the rest of a request, it fits common proxies' 1 MiB limit.
+const SENT_BYTES_MAX: usize = 512 * 1024;
 
-/// The identity of an operation across runs.
-#[derive(PartialEq, Eq)]
-pub(super) struct Key {
-    kind: Kind,
-    /// A description for errors, which has no user data.
-    name: String,
-    digest: [u8; 8],
-}
-
+/// The digest of everything that the response to an operation depends on.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    /// Has no result other than success or failure.
-    Effect,
-    Call,
-    Wait,
-}
+pub(super) struct Key([u8; 16]);
 
 impl Key {
-    fn new(kind: Kind, name: impl Into<String>, details: &str) -> Self {
-        let mut digest = [0; 8];
-        digest.copy_from_slice(&Sha256::digest(details)[..8]);
-        Self { kind, name: name.into(), digest }
-    }
-
-    fn effect(name: &str) -> Self {
-        Self::new(Kind::Effect, name, "")
-    }
-
-    fn call(op: &str, name: &str, about: Option<&Value>) -> Self {
-        let mut about = about.cloned().unwrap_or_default();
-        about.sort_all_objects();
-        Self::new(Kind::Call, format!("`{op}` {name:?}"), &about.to_string())
-    }
-
     /// Returns `None` for an operation that is executed in every run.
     pub(super) fn of(op: &Op) -> Option<Self> {
-        Some(match op {
-            Op::Action(action) => Self::of_action(action),
-            Op::Query(Query::History) => Self::new(Kind::Call, "`history`", ""),
-            Op::OnceBegin(begin) => Self::call("once_begin", &begin.name, begin.about.as_ref()),
-            Op::StreamBegin(begin) => Self::call("stream_begin", &begin.name, begin.about.as_ref()),
-            Op::Wait(Wait::Ask(question)) => {
-                let (content, choices) = (&question.content, &question.choices);
-                let identity = question.naming.identify(content, None).unwrap_or_default();
-                let wording = identity.id.is_none().then_some((&content.text, &identity));
-                // The order of the choices counts here, because the stored result is an index.
-                let details = (
-                    &identity.id,
-                    &identity.subject,
-                    wording,
-                    content.choices(),
-                    choices,
-                    question.expect,
-                );
-                Self::new(Kind::Wait, "`ask`", &format!("{details:?}"))
+        let text = match op {
+            Op::Action(action) => {
+                let name = match &**action {
+                    Action::Signal { name, .. } => name,
+                    _ => "",
+                };
+                format!("{:?} {name}", std::mem::discriminant(&**action))
             }
-            Op::Wait(Wait::Sleep(_)) => Self::new(Kind::Wait, "`sleep`", ""),
-            Op::Wait(Wait::Signal { name, .. }) => {
-                Self::new(Kind::Wait, format!("`wait_for` {name:?}"), "")
+            Op::Shared(shared) => match &**shared {
+                Shared::Get { name, .. } => format!("shared_get {name}"),
+                Shared::Swap { name, value, .. } => format!("swap {} {name}", value.is_some()),
+            },
+            Op::Query(Query::History) => "history".to_owned(),
+            Op::Query(Query::IsStopped) => "is_stopped".to_owned(),
+            Op::OnceBegin(begin) => {
+                json!(["once", begin.name, begin.about, begin.lane]).to_string()
+            }
+            Op::StreamBegin(begin) => json!(["stream", begin.name, begin.about]).to_string(),
+            Op::Wait(Wait::Ask(question), _) => format!("{question:?}"),
+            Op::Wait(Wait::Sleep(_), _) => "sleep".to_owned(),
+            Op::Wait(Wait::Signal { name, within }, _) => {
+                format!("wait_for {} {name}", within.is_some())
             }
             Op::Query(_) | Op::OnceEnd(_) | Op::StreamDelta(_) | Op::StreamEnd(_) => return None,
-        })
+        };
+        Sha256::digest(text).first_chunk().copied().map(Self)
     }
-
-    fn of_action(action: &Action) -> Self {
-        match action {
-            Action::Say(_) => Self::effect("say"),
-            Action::Post(..) => Self::effect("post"),
-            Action::React(_) => Self::effect("react"),
-            Action::HandToPerson => Self::effect("hand_to_person"),
-            Action::AddToHistory(_) => Self::effect("add_to_history"),
-            Action::Remind { .. } => Self::effect("remind"),
-            Action::CancelReminder(_) => Self::effect("cancel_reminder"),
-            Action::HandBack(_) => Self::new(Kind::Call, "`hand_back`", ""),
-            Action::Signal { name, .. } => Self::call("signal", name, None),
-            Action::SharedGet(name) => Self::call("shared_get", name, None),
-            Action::SharedSwap { name, .. } => Self::call("shared_swap", name, None),
-        }
-    }
-}
-
-struct Entry {
-    key: Key,
-    result: OpResult,
-    is_used: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Transcript {
-    entries: Vec<Entry>,
+    entries: Vec<(Key, OpResult)>,
     bytes: usize,
-    /// The index after the last wait that this run has passed. It equals the length once the run has caught up.
+    /// The first `sent_count` entries in the form of a request.
+    sent: Vec<u8>,
+    sent_count: usize,
+    /// The number of entries that this run has passed.
     position: usize,
+    /// Whether the user has stopped a stream since the last wait. Unlike the turn's stop, this survives a replay.
+    pub(super) is_stopped: bool,
 }
 
 impl Transcript {
-    /// Prepares for another run of the handler. The last entry is a wait.
-    pub(super) fn rewind(&mut self) {
+    /// Prepares for another run of the handler. Returns the entries for its request, and whether those are all.
+    pub(super) fn rewind(&mut self) -> (&[u8], bool) {
         self.position = 0;
-        self.entries.iter_mut().for_each(|entry| entry.is_used = false);
+        (&self.sent, self.sent_count == self.entries.len())
+    }
+
+    /// Passes the entries that the handler has taken from its request.
+    pub(super) fn skip(&mut self, replayed: Option<u32>) {
+        let replayed = replayed.map_or(0, |count| count as usize).min(self.sent_count);
+        self.position = self.position.max(replayed);
     }
 
     pub(super) fn is_replaying(&self) -> bool {
         self.position < self.entries.len()
     }
 
-    /// Returns the response to an operation that must not be executed, or `None` if it is new.
-    pub(super) fn recall(&mut self, key: &Key) -> Result<Option<OpResult>, HandlerError> {
-        if !self.is_replaying() {
-            return Ok(self.check_limits().err().map(Err));
-        }
-        for (index, entry) in self.entries.iter_mut().enumerate().skip(self.position) {
-            let is_wait = entry.key.kind == Kind::Wait;
-            if !entry.is_used && entry.key == *key {
-                entry.is_used = true;
-                if is_wait {
-                    self.position = index + 1;
-                }
-                return Ok(Some(entry.result.clone()));
-            }
-            if is_wait {
-                break;
-            }
-        }
-        match key.kind {
-            Kind::Effect => Ok(Some(Ok(Value::Null))),
-            Kind::Call | Kind::Wait => Err(HandlerError::Diverged { found: key.name.clone() }),
-        }
+    pub(super) fn has_call_errors(&self) -> bool {
+        self.entries
+            .iter()
+            .any(|(_, result)| matches!(result, Err(OpError::Call(_) | OpError::Failed { .. })))
     }
 
-    fn check_limits(&self) -> Result<(), OpError> {
+    /// Returns the next response, if it belongs to this operation.
+    pub(super) fn recall(&mut self, key: Key) -> Option<OpResult> {
+        let (_, result) = self.entries.get(self.position).filter(|(next, _)| *next == key)?;
+        self.position += 1;
+        Some(result.clone())
+    }
+
+    pub(super) fn check_limits(&self) -> Result<(), OpError> {
         if self.entries.len() < ENTRIES_MAX && self.bytes < BYTES_MAX {
             return Ok(());
         }
-        let message = format!(
+        Err(OpError::TooLong(format!(
             "the conversation exceeds the limit of {ENTRIES_MAX} operations or {BYTES_MAX} bytes \
              of results; end it, or continue it with `enter`"
-        );
-        Err(OpError::Failed { message, may_retry: false })
+        )))
     }
 
-    pub(super) fn record(&mut self, key: Key, result: OpResult) {
-        self.bytes += result.as_ref().map_or_else(OpError::message, Value::to_string).len();
-        self.entries.push(Entry { key, result, is_used: true });
+    pub(super) fn record(&mut self, key: Key, tag: Option<String>, result: OpResult) {
+        let body = result.as_ref().map_or_else(
+            |error| error.body().to_string(),
+            |result| format!(r#"{{"result":{result}}}"#),
+        );
+        self.bytes += body.len();
+        let fits =
+            self.sent_count == self.entries.len() && self.sent.len() + body.len() <= SENT_BYTES_MAX;
+        if let Some(tag) = tag.filter(|_| fits) {
+            let separator = if self.sent.is_empty() { "" } else { "," };
+            self.sent.extend(format!("{separator}[{},{body}]", Value::from(tag)).bytes());
+            self.sent_count += 1;
+        }
+        self.entries.push((key, result));
         self.position = self.entries.len();
     }
 }

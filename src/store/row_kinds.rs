@@ -81,6 +81,8 @@ row_kinds! {
     DEAD_LETTERS = ("dead_letters", "", Owner::DeadLetters);
 
     // The next turn under a new key reads these, so they move first.
+    /// The parts of a long conversation that do not fit into its checkpoint or its row of calls.
+    PAGES = ("conversation_pages", "botmesh.pages/", Owner::ChatItems);
     ACCESS = ("access", "botmesh.access/", Owner::User);
     HANDOFFS = ("with_a_person", "botmesh.person/", Owner::Chat);
     /// The open question has to be repeated after a handoff. The value is the user's language.
@@ -91,6 +93,8 @@ row_kinds! {
     FIRST_CONTACTS = ("first_message", "botmesh.contact/", Owner::Chat);
     RECENT_INPUT = ("recent_input", "botmesh.input/", Owner::Chat);
     BUTTON_TITLES = ("button_titles", "botmesh.titles/", Owner::Chat);
+    /// The single-use buttons that were tapped, and the tokens of the latest ones that were sent.
+    SINGLE_USE = ("single_use_buttons", "botmesh.single-use/", Owner::ChatItems);
     /// The replies that a handler or step has sent while its message is not acknowledged yet.
     SENT_REPLIES = ("sent_replies", "botmesh.sent/", Owner::Chat);
 
@@ -102,6 +106,10 @@ row_kinds! {
     RECEIPTS = ("receipts", "botmesh.receipts/", Owner::ChatItems);
     /// The idempotency keys of accepted signals.
     SIGNAL_KEYS = ("signal_keys", "botmesh.signal/", Owner::ChatItems);
+    /// Lists a held conversation, so that operators find it without reading every checkpoint.
+    HOLDS = ("held", "botmesh.held/", Owner::Chat);
+    /// The calls, signals and messages that a conversation could not use.
+    LEFTOVERS = ("leftovers", "botmesh.leftover/", Owner::ChatItems);
 
     DEFERRED = ("deferred", "botmesh.later:", Owner::Field);
     RECIPIENTS = ("broadcasts", "botmesh.broadcast-chats/", Owner::Recipients);
@@ -128,9 +136,13 @@ row_kinds! {
     AMENDMENTS = ("amendments", AMEND_ROWS, Owner::Bot);
     /// The `traceparent` of a message's webhook, under a hash of the message. It names no chat, and expires.
     TRACES = ("traces", "botmesh.trace/", Owner::Bot);
+    /// The result of an operator's command to a conversation. It names no chat, and expires.
+    COMMAND_RESULTS = ("command_results", "botmesh.command/", Owner::Bot);
     CALL_SALT = ("call_salt", SALT_ROW, Owner::Bot);
     JOB_CALLS = ("job_calls", "botmesh.job-calls/", Owner::Bot);
     SHARED_STATE = ("shared", "botmesh.shared/", Owner::Bot);
+    /// Asks other replicas to wait with their updates of a shared value. It expires.
+    SHARED_CLAIMS = ("shared_claims", "botmesh.shared-claim/", Owner::Bot);
     CURSORS = ("cursors", "botmesh.cursor:", Owner::Bot);
     WEBCHAT = ("webchat", "botmesh.webchat/", Owner::Bot);
 }

@@ -221,6 +221,10 @@ async fn use_every_feature(bot: &Bot, user: &ScriptedUser) -> Value {
     let participant = chat.participant.iter().map(|name| format!("/{}", digest(name)));
     let name = digest(&format!("x:{}", chat.chat)) + &participant.collect::<String>();
     plant_row(bot, &format!("botmesh.sent/{name}"), "{}").await;
+    // Only long and held conversations have these.
+    for (kind, item) in [("pages", ":1"), ("leftover", ":1"), ("held", "")] {
+        plant_row(bot, &format!("botmesh.{kind}/{name}{item}"), "{}").await;
+    }
     let last = if chat.participant.is_none() {
         let rows = vec![(format!("thread:{}", chat.chat), b"7".to_vec())];
         bot.link().keep("x", rows, DAY).await.unwrap();

@@ -32,7 +32,6 @@ async fn hp9_a_conversation_repeats_nothing_across_waits_restarts_and_outages() 
         (&json!({"visits": 1}), &json!("form"), &json!([7]))
     );
     turn.say("hello").await;
-    turn.fails(json!({"op": "react", "emoji": "👍"}), "invalid").await;
     turn.suspends(ask("name?")).await;
     ann.hears("hello").await.hears("name?").await;
 
@@ -71,6 +70,7 @@ async fn hp9_a_conversation_repeats_nothing_across_waits_restarts_and_outages() 
             None => break turn,
         }
     };
+    turn.fails(json!({"op": "react", "emoji": "👍"}), "invalid").await;
     turn.end(json!({"say": "done", "state": {"visits": 1, "name": "Ann"}})).await;
     ann.hears("done").await;
     assert_eq!(rig.state_of(&ann).await, json!({"visits": 1, "name": "Ann"}));
@@ -168,7 +168,8 @@ async fn hp9_sleeps_and_signals_resume_a_conversation_and_its_state_is_merged() 
     let entering =
         json!({"state": {"kept": 1, "removed": 1, "both": 1}, "enter": {"name": "wait"}});
     rig.turn_for(&ann, "start").await.end(entering).await;
-    for done in 0..earlier.len() {
+    // The short sleep ends within the first request.
+    for done in 1..earlier.len() {
         let turn = rig.turn().await;
         replay(&turn, &earlier[..done]).await;
         turn.suspends(earlier[done].0.clone()).await;
@@ -228,13 +229,13 @@ async fn hp10_a_deploy_never_gives_an_answer_to_another_question() {
     let answers =
         run_until_asked(&mut rig, "a new greeting", &["name?", "city?"], has_heard(3)).await;
     assert_eq!(answers, ["Ann"]);
-    assert!(!rig.has_event("differs"));
+    assert!(!rig.has_event("Restarted"));
 
     ann.says("Graz").await;
     let deployed = ["name?", "age?", "city?"];
     let answers = run_until_asked(&mut rig, "hello", &deployed, has_heard(4)).await;
     assert_eq!(answers, ["Ann"]);
-    rig.event("differs from its previous run at `ask`").await;
+    rig.event("AnswersDropped").await;
     ann.says("30").await;
     assert_eq!(run_until_asked(&mut rig, "hello", &deployed, has_heard(5)).await, ["Ann", "30"]);
     assert_eq!(ann.heard_texts(), ["hello", "name?", "city?", "age?", "city?"]);
@@ -242,15 +243,18 @@ async fn hp10_a_deploy_never_gives_an_answer_to_another_question() {
 }
 
 #[tokio::test]
-async fn hp10_a_conversation_that_ends_before_its_last_answer_fails_the_attempt() {
+async fn hp10_a_conversation_that_ends_before_its_last_answer_is_replayed_without_it() {
     let mut rig = Rig::new(Value::Null).without_retries().started().await;
     let ann = rig.user("ann");
     rig.enter(&ann, "form").await.suspends(ask("name?")).await;
     ann.hears("name?").await;
     rig.turn_for(&ann, "Ann").await.end(json!({"say": "leak", "state": 1})).await;
-    rig.event("differs from its previous run at its end").await;
-    rig.event("DeadLetter").await;
-    assert_eq!(ann.heard_texts(), ["name?"]);
+    // The runtime's replay finds the difference, and a third run takes the new path.
+    rig.turn().await.end(json!({"say": "leak"})).await;
+    rig.turn().await.end(json!({"say": "closed"})).await;
+    ann.hears("closed").await;
+    rig.event("AnswersDropped").await;
+    assert_eq!(rig.state_of(&ann).await, Value::Null);
 }
 
 #[tokio::test]
@@ -308,10 +312,33 @@ async fn hp14_a_conversation_that_is_too_long_can_still_enter_another() {
     let ann = rig.user("ann");
     rig.turn_for(&ann, &"x".repeat(60_000)).await.end(json!({})).await;
     let (turn, history) = (rig.enter(&ann, "long").await, json!({"op": "history"}));
-    for _ in 0..(8_usize << 20).div_ceil(turn.op(history.clone()).await.to_string().len()) - 1 {
+    for _ in 0..(32_usize << 20)
+        .div_ceil(json!({"result": turn.op(history.clone()).await}).to_string().len())
+        - 1
+    {
         turn.op(history.clone()).await;
     }
     assert_eq!(turn.fails(history.clone(), "failed").await["retry"], false);
     turn.end(json!({"enter": {"name": "long"}})).await;
     assert!(rig.turn().await.op(history).await.is_array());
+}
+
+#[tokio::test]
+async fn ch19_a_handler_replays_the_transcript_and_asks_in_its_response() {
+    let mut rig = Rig::new(Value::Null).started().await;
+    let ann = rig.user("ann");
+    let wait = |text, replayed| json!({"wait": {"op": "ask", "content": text, "tag": text, "replayed": replayed}});
+    rig.enter(&ann, "form").await.end(wait("name?", 0)).await;
+    ann.hears("name?").await;
+    let turn = rig.turn_for(&ann, "Ann").await;
+    assert_eq!(turn.json["conversation"]["caught_up"], true);
+    turn.end(wait("city?", 1)).await;
+    ann.hears("city?").await;
+    let turn = rig.turn_for(&ann, "Graz").await;
+    let entries = turn.json["transcript"].as_array().unwrap().iter();
+    let answers: Value =
+        entries.map(|entry| json!([entry[0], entry[1]["result"]["value"]])).collect();
+    assert_eq!(answers, json!([["name?", "Ann"], ["city?", "Graz"]]));
+    turn.end(json!({"say": "done", "replayed": 2})).await;
+    ann.hears("done").await;
 }

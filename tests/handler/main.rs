@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue fails")]
 
 mod calls;
+mod changes;
 mod cli;
 mod clients;
 mod conversations;
@@ -12,5 +13,7 @@ mod manifest;
 mod operations;
 mod python;
 mod rig;
+mod shared;
+mod single_use;
 mod turns;
 mod typescript;

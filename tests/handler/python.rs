@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 const BINARY: &str = env!("CARGO_BIN_EXE_botmesh");
 
 /// Returns the interpreter of the virtual environment that `tests/install` creates.
-fn python() -> Option<PathBuf> {
+pub(crate) fn python() -> Option<PathBuf> {
     let python = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("uvicorn/bin/python");
     let status =
         Command::new(&python).args(["-c", "import uvicorn"]).stderr(Stdio::null()).status();

@@ -19,7 +19,7 @@ async fn hp1_a_request_is_signed_and_its_response_is_stored() {
     ann.says_as("m1", "hi").await;
     let turn = rig.turn().await;
     let expected = json!({
-        "version": 1, "id": "x:ann/m1", "attempt": 1, "chat": "x:ann", "state": null,
+        "version": 1, "minor": 1, "id": "x:ann/m1", "attempt": 1, "chat": "x:ann", "state": null,
         "messages": [{"id": "m1", "text": "hi", "kind": "text"}],
         "conversation": null, "turn": turn.json["turn"],
     });

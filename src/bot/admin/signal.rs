@@ -10,9 +10,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::bot::conversation::checkpoint::{self, Checkpoint};
-use crate::bot::conversation::log::{Awaited, SIGNAL_BYTES_MAX, SIGNAL_ID_PREFIX, SIGNALS_MAX};
+use crate::bot::conversation::log::{SIGNAL_BYTES_MAX, SIGNAL_ID_PREFIX, SIGNALS_MAX};
 use crate::bot::conversation::position::first_id;
-use crate::bot::conversation::waiting::check_signal_name;
+use crate::bot::conversation::signals::check_signal_name;
 use crate::bot::delivery::record::{self, SentSignal};
 use crate::bot::error::SignalError;
 use crate::bot::handle::BotHandle;
@@ -179,7 +179,7 @@ impl SendSignal {
             check(&name, value)?;
         }
         let is_full = stored.log.as_ref().is_some_and(|log| log.signals.len() >= SIGNALS_MAX);
-        if is_full && stored.awaited() != Some(&Awaited::Signal(name.clone())) {
+        if is_full && !stored.awaits_signal(&name) {
             return Err(SignalError::TooMany { name, max: SIGNALS_MAX });
         }
         Ok(stored)

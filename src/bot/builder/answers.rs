@@ -13,6 +13,13 @@ impl BotBuilder {
         self
     }
 
+    /// Sets the notice that a conversation is [held](crate::bot::Event::ConversationHeld). It should
+    /// mention `/cancel`. Defaults to a built-in notice in the user's language.
+    pub fn held_message(mut self, text: impl Into<String>) -> Self {
+        self.answers.held_message = Some(text.into());
+        self
+    }
+
     /// Passes every item of an album to the routes, for example to save each image.
     ///
     /// By default, an album counts as one message and only its first item reaches a route.

@@ -37,7 +37,7 @@ pub enum CallError {
     /// The message, visit or job occurrence has too many calls. The call was not made.
     #[error(
         "call {name:?} exceeds the limit of {max} calls for one message, visit of a step or run \
-         of a job; combine calls, or continue in another step"
+         of a job; combine calls, or continue in another step or with `enter`"
     )]
     TooMany { name: String, max: usize },
     /// The records of the chat or job are too large in total. The call was not made.

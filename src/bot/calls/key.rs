@@ -1,4 +1,4 @@
-//! Derives idempotency keys from values that are already committed, so that a call needs no commit before it starts.
+//! Derives idempotency keys from values that are already committed, so that every attempt has the same key.
 
 use super::ledger::Host;
 use super::record::Owner;

@@ -4,16 +4,20 @@
 //! stays marked as stale and is read again before the next use.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use super::record::{self, Mark, Outcome, Owner, Record};
 use super::running::RunningCalls;
+use super::spill;
 use super::tally::Tally;
 use crate::coordinator::error::LostReason;
+use crate::store::row_kinds::CALLS;
 use crate::store::{
     Authority, CommitError, Consistency, Expect, Feature, Op, RowKey, Store, StoreError,
 };
@@ -80,6 +84,10 @@ pub(crate) struct Ledger {
     pub(super) salt: OnceLock<String>,
     /// The tally of the handler or job. A step's is in its conversation.
     pub(crate) tally: OnceLock<Arc<Mutex<Tally>>>,
+    /// The calls that wait until the step's checkpoint is stored. The turn drops a sender if that fails.
+    pub(crate) awaiting_checkpoint: Mutex<Vec<oneshot::Sender<()>>>,
+    /// Whether the turn is a deploy check, which makes no call.
+    pub(crate) is_check: AtomicBool,
 }
 
 #[derive(Default)]
@@ -151,23 +159,34 @@ pub(super) async fn append(
     record: &Record,
     with: Vec<Op>,
 ) -> Result<(), CommitError> {
+    let commit = |ops| host.store().commit(host.writer(), ops);
+    append_all(host, std::slice::from_ref(record), with, commit).await
+}
+
+/// Like [`append`], but for several records, and with a custom way to commit.
+pub(super) async fn append_all<F: Future<Output = Result<Vec<Revision>, CommitError>>>(
+    host: &dyn Host,
+    new: &[Record],
+    with: Vec<Op>,
+    commit: impl FnOnce(Vec<Op>) -> F,
+) -> Result<(), CommitError> {
     let (mut records, expect) = {
         let mut copy = host.ledger().copy.lock();
         copy.is_stale = true;
         (copy.records.clone(), copy.revision.map_or(Expect::Absent, Expect::Revision))
     };
-    if record.is_effect() {
+    for record in new.iter().filter(|record| record.is_effect()) {
         records.retain(|old| {
             old.outcome != Outcome::Begun || !old.is_call(&record.owner, &record.name, record.nth)
         });
     }
-    records.push(record.clone());
+    records.extend_from_slice(new);
     let value = record::encode(&records);
     let (bytes, ttl_ms) = (value.len(), host.occurrence().map(|_| JOB_TTL_MS));
     let put = Op::Put { row: host.ledger_row(), value, expect, ttl_ms };
     let ops: Vec<Op> = with.into_iter().chain([put]).collect();
     let place = ops.len() - 1;
-    let written = host.store().commit(host.writer(), ops).await;
+    let written = commit(ops).await;
     let mut copy = host.ledger().copy.lock();
     copy.is_stale = match &written {
         Err(CommitError::OutcomeUnknown { .. }) => true,
@@ -204,6 +223,17 @@ impl Ledger {
         self.copy.lock().skipped = true;
     }
 
+    /// Returns the records of a message, visit or job occurrence.
+    pub(crate) fn records_of(&self, owner: &Owner) -> Vec<Record> {
+        self.copy.lock().records.iter().filter(|old| old.owner == *owner).cloned().collect()
+    }
+
+    /// Records that the owner's calls have been reported, so that they do not count as unused.
+    pub(crate) fn accounts_for(&self, owner: &Owner) {
+        let Copied { records, used, .. } = &mut *self.copy.lock();
+        used.extend(records.iter().filter(|old| old.owner == *owner).map(|old| old.id));
+    }
+
     /// Returns `true` if the row may exist.
     pub(crate) fn has_row(&self) -> bool {
         let copy = self.copy.lock();
@@ -215,17 +245,17 @@ impl Ledger {
         self.copy.lock().is_closed = true;
     }
 
-    /// Returns the write for a turn's last commit, and the names of the deleted calls that no code asked for.
+    /// Returns the writes for a turn's last commit, and the deleted calls that no code asked for.
     ///
     /// The records of other messages stay, because these are dead letters that can be retried.
     pub(crate) fn settle(
         &self,
-        row: RowKey,
+        chat: &ChatKey,
         ticket: u64,
         remains: Remains,
-    ) -> (Option<Op>, Vec<String>) {
-        let copy = self.copy.lock();
-        let (mut kept, mut unused) = (Vec::new(), Vec::new());
+    ) -> (Vec<Op>, Vec<Record>) {
+        let (copy, row) = (self.copy.lock(), CALLS.of(chat));
+        let (mut kept, mut unused, mut writes) = (Vec::new(), Vec::new(), Vec::new());
         for record in &copy.records {
             if record.by != 0 && record.by != ticket {
                 kept.push(record.clone());
@@ -241,15 +271,18 @@ impl Ledger {
             };
             if let Some(owner) = owner.cloned() {
                 kept.push(Record { by: 0, owner, unused: is_unused, ..record.clone() });
-            } else if is_unused {
-                unused.push(record.name.clone());
+            } else {
+                unused.extend((is_unused && record.is_external()).then(|| record.clone()));
+                writes.extend(
+                    spill::row(chat, record).map(|row| Op::Delete { row, expect: Expect::Any }),
+                );
             }
         }
         if let Remains::Visit { renamed, tally: Some(tally), .. } = &remains {
             tally.lock().complete(renamed, &mut kept);
         }
         if copy.damage.is_some() || (kept == copy.records && !copy.is_stale) {
-            return (None, unused);
+            return (Vec::new(), unused);
         }
         let expect = match copy.revision {
             _ if copy.is_stale => Expect::Any,
@@ -260,7 +293,8 @@ impl Ledger {
             true => Op::Delete { row, expect },
             false => Op::Put { row, value: record::encode(&kept), expect, ttl_ms: None },
         };
-        (Some(write), unused)
+        writes.push(write);
+        (writes, unused)
     }
 
     /// Returns the names of a job's calls that this attempt did not ask for.

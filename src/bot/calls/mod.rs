@@ -5,6 +5,9 @@
 //! |---|---|
 //! | `once`, `error` | the public API |
 //! | `run`, `tally` | one run of a handler, step or job: numbers its calls, and makes or replays each one |
+//! | `matching` | finds a call's record, and decides whether the code still agrees with the records |
+//! | `failure` | records an error so that a replay can rebuild it |
+//! | `spill` | stores a result outside a full row |
 //! | `running` | lists the calls that are running on this replica |
 //! | `update` | records an update of user state or shared state in the update's own commit |
 //! | `ledger` | the row that holds the records, and which of them a turn's commit deletes |
@@ -13,13 +16,16 @@
 //! | `position` | identifies the visit of a step across replicas |
 
 mod error;
+pub(crate) mod failure;
 mod key;
 pub(crate) mod ledger;
+pub(crate) mod matching;
 pub(crate) mod once;
 pub(crate) mod position;
 pub(crate) mod record;
 pub(crate) mod run;
 pub(crate) mod running;
+mod spill;
 pub(crate) mod tally;
 pub(crate) mod update;
 

@@ -1,5 +1,6 @@
 //! The builder of a recorded call.
 
+use std::error::Error;
 use std::fmt;
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -8,6 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::CallError;
+use super::failure::{ErrorType, type_name};
 use super::run::{Perform, Request, Run};
 use crate::bot::error::{BoxError, Result};
 use crate::store::row_kinds::digest;
@@ -88,21 +90,13 @@ impl<'c, T: Serialize + DeserializeOwned + 'c> Once<'c, T> {
                 Ok((encode(own_name, &result)?, Vec::new()))
             })
         });
-        let result_type = without_paths(std::any::type_name::<T>());
-        let request = Request {
-            name,
-            about: None,
-            result_type,
-            at_most_once: false,
-            is_stream: false,
-            perform,
-        };
+        let request = Request::new(name, type_name::<T>(), perform);
         Self { run, request, result: PhantomData }
     }
 
     /// Records a digest of the call's input. If the code runs again with a different input, the
     /// call fails with [`CallError::InputChanged`] instead of returning a result for the wrong
-    /// input.
+    /// input. A persistent conversation is held instead.
     ///
     /// The input must serialize to the same JSON on every run, so do not pass a `HashSet`.
     pub fn about<I: Serialize + ?Sized>(mut self, input: &I) -> Self {
@@ -111,6 +105,41 @@ impl<'c, T: Serialize + DeserializeOwned + 'c> Once<'c, T> {
             Err(error) => self.run = Err(error),
         }
         self
+    }
+
+    /// Declares an error type that the step handles, so that a replay returns the same error.
+    ///
+    /// A replay returns any other error as [`CallError::FailedBefore`]. The error must serialize to
+    /// at most 4 KiB of JSON.
+    pub fn error<E>(mut self) -> Self
+    where
+        E: Error + Serialize + DeserializeOwned + Send + Sync + 'static,
+    {
+        self.request.errors.push(ErrorType::declared::<E, false>());
+        self
+    }
+
+    /// Declares an error type which proves that the call had no effect, such as a declined card.
+    ///
+    /// Such an error is recorded like a result, and the next call with this name gets a new key.
+    pub fn definite_error<E>(mut self) -> Self
+    where
+        E: Error + Serialize + DeserializeOwned + Send + Sync + 'static,
+    {
+        self.request.errors.insert(0, ErrorType::declared::<E, true>());
+        self
+    }
+
+    /// Marks the call as running in the task `lane` of another process, which sends one operation at a time.
+    pub(crate) fn remote(mut self, lane: Option<String>) -> Self {
+        (self.request.lane, self.request.awaits_others) = (lane, false);
+        self.request.errors.push(ErrorType::REMOTE);
+        self
+    }
+
+    /// Returns `true` if the call should let concurrent calls claim their records first.
+    pub(crate) fn is_contested(&self) -> bool {
+        self.run.as_ref().is_ok_and(|run| run.is_contested(&self.request))
     }
 
     /// Ensures that the closure runs at most once. Use this if the service has no idempotency keys.
@@ -128,8 +157,11 @@ impl<'c, T: Serialize + DeserializeOwned + 'c> Once<'c, T> {
         let (name, expected) = (request.name.clone(), request.result_type.clone());
         let run = run?;
         let Some(result) = run.call(request).await? else { return Ok(None) };
-        let changed = |why: String| CallError::ResultChanged { name, expected, why };
-        Ok(Some(serde_json::from_str(&result).map_err(|error| changed(error.to_string()))?))
+        let why = match serde_json::from_str(&result) {
+            Ok(result) => return Ok(Some(result)),
+            Err(error) => error.to_string(),
+        };
+        Err(run.reject(CallError::ResultChanged { name, expected, why }).await)
     }
 }
 
@@ -196,15 +228,4 @@ pub(crate) fn encode<T: Serialize + DeserializeOwned>(
         Ok(json) => Err(CallError::TooLarge { name, bytes: json.len(), max: RESULT_BYTES_MAX }),
         Err(error) => Err(CallError::InvalidResult { name, why: error.to_string() }),
     }
-}
-
-/// Removes the module paths from a type's name, because they change with refactorings and compiler versions.
-fn without_paths(type_name: &str) -> String {
-    let mut short = String::new();
-    for part in type_name.split("::") {
-        let path = short.trim_end_matches(|c: char| c.is_alphanumeric() || "_{}".contains(c));
-        short.truncate(path.len());
-        short.push_str(part);
-    }
-    short
 }

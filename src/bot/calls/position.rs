@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::ledger::Host;
 use super::record::{Mark, Owner};
 use super::run::Run;
-use super::tally::Tally;
+use super::tally::{Halt, Tally};
 use crate::store::row_kinds::digest;
 use crate::types::Message;
 
@@ -23,6 +23,7 @@ struct Inner {
     mark: Mark,
     is_resumed: bool,
     has_run: bool,
+    has_waited: bool,
     /// The answer to this visit's last question.
     answer: Option<Arc<Message>>,
     /// The id of the latest signal that was received after that question.
@@ -79,6 +80,27 @@ impl Position {
         self.0.lock().tally.clone()
     }
 
+    /// Gives access to the visit's tally.
+    pub(crate) fn with_tally<T>(&self, access: impl FnOnce(&mut Tally) -> T) -> T {
+        let tally = self.0.lock().tally.get_or_insert_default().clone();
+        access(&mut tally.lock())
+    }
+
+    /// Returns `true` if the visit began in an earlier run of the step.
+    pub(crate) fn is_resumed(&self) -> bool {
+        self.0.lock().is_resumed
+    }
+
+    /// Returns `true` once in a run of a resumed step.
+    pub(crate) fn take_first_wait(&self) -> bool {
+        let mut inner = self.0.lock();
+        inner.is_resumed && !std::mem::replace(&mut inner.has_waited, true)
+    }
+
+    pub(crate) fn halt(&self) -> Option<Halt> {
+        self.tally()?.lock().halt.clone()
+    }
+
     pub(crate) fn owner(&self, id: &str, step: &str) -> Owner {
         let Mark { conversation, entry } = self.mark();
         let conversation = conversation.map_or_else(|| id.to_owned(), String::from);
@@ -92,6 +114,15 @@ impl Position {
         let answer = inner.answer.as_ref().map(|answer| answer.id.as_str());
         let answer = inner.signal.as_deref().or(answer).map(digest);
         let tally = inner.tally.get_or_insert_default().clone();
-        Run { host, is_recorded, owner, tally, answer, is_resumed: inner.is_resumed }
+        Run {
+            host,
+            is_recorded,
+            owner,
+            tally,
+            answer,
+            is_resumed: inner.is_resumed,
+            after: None,
+            is_replaying: false,
+        }
     }
 }

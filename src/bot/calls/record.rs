@@ -5,6 +5,14 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::failure::Failure;
+
+/// The result type of a call that failed and must not run again. An earlier release rejects the unknown type, and so
+/// does not repeat the call either.
+pub(crate) const FINAL_FAILURE: &str = "botmesh.failure";
+/// Precedes the result type of a call whose result is in another row.
+pub(crate) const SPILLED: &str = "botmesh.spilled ";
+
 /// The work that a record belongs to. It is the same on every attempt and every replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -43,7 +51,7 @@ impl Mark {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Outcome {
-    /// An at-most-once call may have been made.
+    /// An at-most-once call, or a call of a persistent step, may have been made.
     Begun,
     /// A call returned this JSON. It is stored as text so that every run decodes the same bytes.
     Done { result_type: String, result: String },
@@ -83,9 +91,32 @@ pub(crate) struct Record {
     /// The step was replayed and has not asked for this record since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) unused: bool,
+    /// In a persistent step: the number of questions and waits for a signal that had ended before the call.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) after: Option<u32>,
+    /// Identifies the concurrent task that made the call, or the answer that preceded a [read](is_read).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lane: Option<String>,
+    /// In a persistent step: the idempotency key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) key: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) error: Option<Box<Failure>>,
+}
+
+/// Returns `true` for the calls without an external effect that record an SDK's check or a shared value.
+pub(crate) fn is_read(name: &str) -> bool {
+    let is_digest =
+        |rest: &str| rest.len() == 16 && rest.bytes().all(|one| one.is_ascii_hexdigit());
+    name.starts_with("botmesh.shared/") || name.strip_prefix("check-").is_some_and(is_digest)
 }
 
 impl Record {
+    /// Returns `true` if this records the start, the result or the failure of an external call.
+    pub(crate) fn is_external(&self) -> bool {
+        !self.is_update() && !is_read(&self.name)
+    }
+
     pub(crate) fn is_update(&self) -> bool {
         matches!(self.outcome, Outcome::Updated(_))
     }
@@ -125,6 +156,9 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Vec<Record>, String> {
 pub(crate) fn export(bytes: &[u8]) -> Value {
     let shown = |record: Record| match record.outcome {
         Outcome::Begun => json!({ "call": record.name }),
+        Outcome::Done { .. } if record.error.is_some() => {
+            json!({ "call": record.name, "error": record.error })
+        }
         Outcome::Done { result, .. } => {
             let result = serde_json::from_str::<Value>(&result).unwrap_or_default();
             json!({ "call": record.name, "result": result })

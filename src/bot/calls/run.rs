@@ -1,6 +1,7 @@
 //! One run of a handler, step or job: numbers its calls, and makes or replays each one.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -8,20 +9,27 @@ use parking_lot::Mutex;
 use tracing::Instrument;
 
 use super::error::CallError;
+use super::failure::{Effect, ErrorType, Failure};
 use super::key;
 use super::ledger::{self, Host};
-use super::record::{Outcome, Owner, Record};
-use super::tally::{Place, Tally};
+use super::matching::History;
+use super::record::{FINAL_FAILURE, Outcome, Owner, Record, SPILLED, is_read};
+use super::spill;
+use super::tally::{Halt, Place, Tally};
 use crate::bot::error::{BoxError, Result};
 use crate::bot::work_metrics::CallOutcome;
 use crate::coordinator::error::LostReason;
-use crate::store::{CommitError, Op, StoreError};
+use crate::store::{CommitError, Consistency, Op, StoreError};
 use crate::trace;
 
 /// The number of calls of one message, visit or job occurrence.
 const CALLS_MAX: usize = 256;
 /// The size of the row beyond which no call starts. The largest result still fits into the row then.
 const LEDGER_BYTES_MAX: usize = 512 * 1024;
+/// The same two limits for a persistent step, whose results are spilled beyond `LEDGER_BYTES_MAX`.
+const PERSISTENT_LIMITS: (usize, usize) = (2_000, 768 * 1024);
+/// The number of pauses for which a call lets concurrent calls claim their records.
+const CONTEST_PAUSES: u32 = 10;
 /// The number of characters of a handled error that are recorded.
 const ERROR_CHARS_MAX: usize = 200;
 /// The time between two checks for a finished upgrade, and between two attempts to write a record.
@@ -41,6 +49,10 @@ pub(crate) struct Run {
     pub(crate) answer: Option<String>,
     /// The step continues a visit that an earlier message may have worked on.
     pub(crate) is_resumed: bool,
+    /// The position of a persistent step. See [`Record::after`].
+    pub(crate) after: Option<u32>,
+    /// The step has passed this point in an earlier run.
+    pub(crate) is_replaying: bool,
 }
 
 /// Makes a call with the given idempotency key. Returns the result as JSON, and the idempotent operations to commit
@@ -54,7 +66,28 @@ pub(crate) struct Request<'c> {
     pub(crate) result_type: String,
     pub(crate) at_most_once: bool,
     pub(crate) is_stream: bool,
+    pub(crate) lane: Option<String>,
+    /// Whether concurrent calls can start while this one waits.
+    pub(crate) awaits_others: bool,
+    pub(crate) errors: Vec<ErrorType>,
     pub(crate) perform: Perform<'c>,
+}
+
+impl<'c> Request<'c> {
+    pub(crate) fn new(name: String, result_type: String, perform: Perform<'c>) -> Self {
+        let errors = vec![ErrorType::UNSTORABLE];
+        Self {
+            name,
+            about: None,
+            result_type,
+            at_most_once: false,
+            is_stream: false,
+            lane: None,
+            awaits_others: true,
+            errors,
+            perform,
+        }
+    }
 }
 
 /// A call in progress. Unless it succeeds, dropping it leaves its place to a retry.
@@ -63,6 +96,8 @@ struct Attempt<'r> {
     place: Place,
     /// What went wrong, if the closure was started and the call has not succeeded.
     failure: Option<String>,
+    error: Option<Box<Failure>>,
+    /// Whether the next call with this name is a new one.
     succeeded: bool,
 }
 
@@ -85,14 +120,36 @@ impl Run {
     /// Returns the run of a handler or job.
     pub(crate) fn of(host: Arc<dyn Host>, owner: Owner, is_recorded: bool) -> Self {
         let tally = host.ledger().tally.get_or_init(Arc::default).clone();
-        Self { host, is_recorded, owner, tally, answer: None, is_resumed: false }
+        Self {
+            host,
+            is_recorded,
+            owner,
+            tally,
+            answer: None,
+            is_resumed: false,
+            after: None,
+            is_replaying: false,
+        }
     }
 
     /// Returns a new record of this run.
     pub(super) fn record(&self, name: &str, about: Option<String>, outcome: Outcome) -> Record {
         let by = self.host.pending_ticket();
         let (id, owner) = (crate::env::uuid().as_u64_pair().1, self.owner.clone());
-        Record { by, id, owner, name: name.to_owned(), nth: 0, about, outcome, unused: false }
+        Record {
+            by,
+            id,
+            owner,
+            name: name.to_owned(),
+            nth: 0,
+            about,
+            outcome,
+            unused: false,
+            after: self.after,
+            lane: None,
+            key: None,
+            error: None,
+        }
     }
 
     pub(super) fn mark_used(&self, id: u64) {
@@ -100,10 +157,60 @@ impl Run {
         self.tally.lock().used.insert(id);
     }
 
+    fn with_history<T>(&self, access: impl FnOnce(&mut History<'_>) -> T) -> T {
+        let (copy, mut tally) = (self.host.ledger().copy.lock(), self.tally.lock());
+        let records = copy.records.iter().filter(|old| old.owner == self.owner).collect();
+        access(&mut History { tally: &mut tally, records })
+    }
+
+    pub(super) fn read_lane(&self) -> Option<String> {
+        self.answer.as_ref().map(|digest| digest.chars().take(8).collect())
+    }
+
+    /// Returns the place of a call, without its number.
+    fn place_of(&self, Request { name, about, lane, .. }: &Request<'_>) -> Place {
+        let lane = if is_read(name) { self.read_lane() } else { lane.clone() };
+        Place {
+            name: name.clone(),
+            about: about.clone(),
+            lane,
+            after: self.after,
+            ..Place::default()
+        }
+    }
+
+    /// See [`History::is_contested`]. Only an interrupted run leaves some of its concurrent calls without a record.
+    pub(super) fn is_contested(&self, request: &Request<'_>) -> bool {
+        !self.is_replaying
+            && self.with_history(|history| history.is_contested(&self.place_of(request)))
+    }
+
+    /// Stops the step. The turn drops it, so this never returns.
+    pub(super) async fn halt<T>(&self, halt: Halt) -> T {
+        self.tally.lock().halt.get_or_insert(halt);
+        std::future::pending().await
+    }
+
+    /// Returns the error of a call that differs from its record. A persistent step is halted instead, because its
+    /// code could mistake the error for a failure of the call.
+    pub(super) async fn reject(&self, error: CallError) -> BoxError {
+        match self.after {
+            Some(_) => self.halt(Halt::Mismatch(error.to_string())).await,
+            None => error.into(),
+        }
+    }
+
     /// Returns the call's result as JSON, or `None` if an at-most-once call is in doubt.
     pub(crate) async fn call(&self, request: Request<'_>) -> Result<Option<String>> {
-        let place = self.tally.lock().take_place(&request.name, request.about.clone());
-        let mut attempt = Attempt { run: self, place, failure: None, succeeded: false };
+        for _ in 0..CONTEST_PAUSES {
+            if !request.awaits_others || !self.is_contested(&request) {
+                break;
+            }
+            self.host.pause(PAUSE).await;
+        }
+        let place = self.with_history(|history| history.take(self.place_of(&request)));
+        let mut attempt =
+            Attempt { run: self, place, failure: None, error: None, succeeded: false };
         let span = trace::call(&request.name);
         let result = match self.is_recorded {
             true => attempt.recorded(&*self.host, request).instrument(span.clone()).await,
@@ -129,8 +236,14 @@ impl Attempt<'_> {
     }
 
     fn record(&self, outcome: Outcome) -> Record {
-        let Place { name, nth, about, .. } = &self.place;
-        Record { nth: *nth, ..self.run.record(name, about.clone(), outcome) }
+        let Place { name, nth, about, lane, key, .. } = self.place.clone();
+        Record {
+            nth,
+            lane,
+            key,
+            error: self.error.clone(),
+            ..self.run.record(&name, about, outcome)
+        }
     }
 
     fn key(&self, salt: &str) -> String {
@@ -173,47 +286,165 @@ impl Attempt<'_> {
     }
 
     async fn recorded(&mut self, host: &dyn Host, request: Request<'_>) -> Result<Option<String>> {
-        let Request { result_type, at_most_once, is_stream, perform, .. } = request;
+        let Request { result_type, at_most_once, is_stream, errors, perform, .. } = request;
         self.await_support(host).await?;
         if let Some(finished) = self.place.finished.clone() {
             Box::pin(self.save(host, &finished, &[])).await?;
         }
-        if let Some(found) = self.find(host).await? {
-            let name = self.name();
-            if found.about.zip(self.place.about.as_ref()).is_some_and(|(old, new)| old != *new) {
-                return Err(CallError::InputChanged { name }.into());
-            }
-            match found.outcome {
-                Outcome::Done { result_type: recorded, result } if recorded == result_type => {
-                    host.running_calls().0.metrics.outcomes.inc(CallOutcome::Replayed);
-                    return Ok(Some(result));
+        let begun = match self.find(host).await? {
+            Some(found) => {
+                self.compare(&found).await?;
+                if found.outcome != Outcome::Begun {
+                    return Box::pin(self.replay(found, result_type, &errors)).await.map(Some);
                 }
-                Outcome::Done { result_type: recorded, .. } => {
-                    let why = format!("its type is {recorded}");
-                    return Err(
-                        CallError::ResultChanged { name, expected: result_type, why }.into()
-                    );
+                if at_most_once {
+                    return Ok(None);
                 }
-                Outcome::Failed { why } => return Err(CallError::FailedBefore { name, why }.into()),
-                Outcome::Begun if at_most_once => return Ok(None),
-                Outcome::Begun | Outcome::Updated(_) => {}
+                Some(found.after)
             }
-        }
-        self.check_limits(host)?;
-        let key = self.key(&key::salt(host).await.map_err(|error| self.store_error(error))?);
-        if at_most_once {
-            Box::pin(self.save(host, &self.record(Outcome::Begun), &[])).await?;
-        }
+            None => None,
+        };
+        let key = Box::pin(self.begin(host, begun, at_most_once, is_stream)).await?;
         // The step may have blocked its thread since this poll began.
         host.permit().valid().await;
         self.check(host)?;
         self.failure = Some("the call was canceled".to_owned());
-        let (result, with) = self.perform(perform, key, is_stream).await?;
-        let record = self.record(Outcome::Done { result_type, result: result.clone() });
+        match self.perform(perform, key, is_stream).await {
+            Ok((result, with)) => {
+                self.finish(Outcome::Done { result_type, result: result.clone() }, &with).await?;
+                Ok(Some(result))
+            }
+            Err(error) => {
+                self.error = errors.iter().find_map(|one| (one.record)(&error)).map(Box::new);
+                let effect = self.error.as_ref().map_or(Effect::Unknown, |error| error.effect);
+                if effect != Effect::Unknown {
+                    let (result_type, result) = (FINAL_FAILURE.to_owned(), String::new());
+                    self.finish(Outcome::Done { result_type, result }, &[]).await?;
+                    (self.failure, self.succeeded) = (None, effect == Effect::Nothing);
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// Checks that a record belongs to this call, and adopts its key.
+    async fn compare(&mut self, found: &Record) -> Result {
+        let name = self.name();
+        if !self.place.has_input_of(found) {
+            return Err(self.run.reject(CallError::InputChanged { name }).await);
+        }
+        if !self.place.has_position_of(found) {
+            let why = format!(
+                "the started call {name:?} now follows other answers or signals than before; \
+                 deploy the previous order"
+            );
+            return self.run.halt(Halt::Mismatch(why)).await;
+        }
+        self.place.key.clone_from(&found.key);
+        Ok(())
+    }
+
+    /// Returns the result or the error of a call that has ended before.
+    async fn replay(
+        &mut self,
+        found: Record,
+        expected: String,
+        errors: &[ErrorType],
+    ) -> Result<String> {
+        let (host, name) = (&*self.run.host, self.name());
+        let spilled = host.running_calls().1.and_then(|chat| spill::row(chat, &found));
+        let why = match found.outcome {
+            Outcome::Done { result_type, result } if found.error.is_none() => {
+                let recorded = result_type.trim_start_matches(SPILLED);
+                if recorded != expected {
+                    let why = format!("its type is {recorded}");
+                    return Err(self
+                        .run
+                        .reject(CallError::ResultChanged { name, expected, why })
+                        .await);
+                }
+                host.running_calls().0.metrics.outcomes.inc(CallOutcome::Replayed);
+                let Some(row) = spilled else { return Ok(result) };
+                // An error would look like a failure of the call.
+                return match host.store().read(&row, Consistency::Linearizable).await {
+                    Ok(Some(row)) => Ok(String::from_utf8(row.value)?),
+                    _ => {
+                        self.run
+                            .halt(Halt::Mismatch(format!(
+                                "failed to read the result of call {name:?}"
+                            )))
+                            .await
+                    }
+                };
+            }
+            Outcome::Failed { why } => why,
+            _ => found.error.as_ref().map(|error| error.message.clone()).unwrap_or_default(),
+        };
+        let error = found.error.as_deref();
+        let rebuilt = error.and_then(|error| errors.iter().find_map(|one| (one.rebuild)(error)));
+        if rebuilt.is_none() || !error.is_some_and(|error| error.is_exact) {
+            self.run.tally.lock().inexact = self.run.after.map(|after| (name.clone(), after));
+        }
+        self.succeeded = error.is_some_and(|error| error.effect == Effect::Nothing);
+        Err(rebuilt.unwrap_or_else(|| CallError::FailedBefore { name, why }.into()))
+    }
+
+    /// Stores whatever has to precede the call, and returns its key. `begun` is the position of an earlier start.
+    async fn begin(
+        &mut self,
+        host: &dyn Host,
+        begun: Option<Option<u32>>,
+        at_most_once: bool,
+        is_stream: bool,
+    ) -> Result<String, CallError> {
+        let Run { after, is_replaying, .. } = *self.run;
+        let halt = self.run.with_history(|history| {
+            let objection = begun.is_none().then(|| history.objection(&self.place, is_replaying));
+            if begun.is_some() {
+                history.tally.repeated_at = after;
+            }
+            history.tally.halt.clone().or(objection.flatten().map(Halt::Mismatch))
+        });
+        let is_check = host.ledger().is_check.load(Ordering::Acquire);
+        if let Some(halt) = halt.or_else(|| is_check.then(|| Halt::Unrecorded(self.name()))) {
+            return self.run.halt(halt).await;
+        }
+        if begun.is_none() || self.place.is_retry {
+            self.check_limits(host).inspect_err(|_| self.run.tally.lock().is_full = true)?;
+        }
+        let salt = key::salt(host).await.map_err(|error| self.store_error(error))?;
+        let key = self.place.key.clone().unwrap_or_else(|| self.key(&salt));
+        let binds_answers = after.is_some() && !is_read(&self.place.name);
+        if binds_answers {
+            self.store_checkpoint(host).await?;
+        }
+        // An interrupted stream starts over, so only its result binds the step.
+        let binds_input = binds_answers && !is_stream;
+        self.place.key = binds_input.then(|| key.clone());
+        if at_most_once || (binds_input && begun != Some(after)) {
+            self.save(host, &self.record(Outcome::Begun), &[]).await?;
+        }
+        Ok(key)
+    }
+
+    /// Waits until the answers that led to the call are stored. The conversation can then also receive signals.
+    async fn store_checkpoint(&self, host: &dyn Host) -> Result<(), CallError> {
+        loop {
+            let (notify, stored) = tokio::sync::oneshot::channel();
+            host.ledger().awaiting_checkpoint.lock().push(notify);
+            if stored.await.is_ok() {
+                return Ok(());
+            }
+            self.check(host)?;
+            host.pause(PAUSE).await;
+        }
+    }
+
+    async fn finish(&mut self, outcome: Outcome, with: &[Op]) -> Result<(), CallError> {
+        let record = self.record(outcome);
         self.place.finished = Some(record.clone());
         // Boxed, so that a long call does not hold the memory for its commit.
-        Box::pin(self.save(host, &record, &with)).await?;
-        Ok(Some(result))
+        Box::pin(self.save(&*self.run.host, &record, with)).await
     }
 
     /// Waits until all nodes and replicas understand records. The wait does not count as the step's time.
@@ -246,28 +477,31 @@ impl Attempt<'_> {
     async fn find(&self, host: &dyn Host) -> Result<Option<Record>, CallError> {
         let _writing = host.ledger().writing.lock().await;
         ledger::load_intact(host).await.map_err(|error| self.store_error(error))?;
-        let found = {
+        let (found, start) = {
             let (copy, tally) = (host.ledger().copy.lock(), self.run.tally.lock());
             let Place { name, nth, .. } = &self.place;
-            let mine = copy.records.iter().filter(|old| old.is_call(&self.run.owner, name, *nth));
-            let open = mine.filter(|old| old.is_effect() || !tally.used.contains(&old.id));
-            open.min_by_key(|old| old.is_effect()).cloned()
+            let mut mine =
+                copy.records.iter().filter(|old| old.is_call(&self.run.owner, name, *nth));
+            let open = mine.clone().filter(|old| old.is_effect() || !tally.used.contains(&old.id));
+            let start =
+                mine.find(|old| old.outcome == Outcome::Begun && old.after <= self.run.after);
+            (open.min_by_key(|old| old.is_effect()).cloned(), start.map(|start| start.id))
         };
-        if let Some(found) = &found {
-            self.run.mark_used(found.id);
-        }
+        found.iter().map(|found| found.id).chain(start).for_each(|id| self.run.mark_used(id));
         Ok(found)
     }
 
     fn check_limits(&self, host: &dyn Host) -> Result<(), CallError> {
+        let (max, bytes_max) =
+            self.run.after.map_or((CALLS_MAX, LEDGER_BYTES_MAX), |_| PERSISTENT_LIMITS);
         let copy = host.ledger().copy.lock();
         let calls =
             copy.records.iter().filter(|old| old.owner == self.run.owner && !old.is_update());
-        if calls.count() + self.run.tally.lock().failures.len() >= CALLS_MAX {
-            return Err(CallError::TooMany { name: self.name(), max: CALLS_MAX });
+        if calls.count() + self.run.tally.lock().failures.len() >= max {
+            return Err(CallError::TooMany { name: self.name(), max });
         }
-        if copy.bytes > LEDGER_BYTES_MAX {
-            let (bytes, max) = (copy.bytes, LEDGER_BYTES_MAX);
+        if copy.bytes > bytes_max {
+            let (bytes, max) = (copy.bytes, bytes_max);
             return Err(CallError::Full { name: self.name(), bytes, max });
         }
         Ok(())
@@ -293,7 +527,8 @@ impl Attempt<'_> {
             };
             // The store cannot fence a job, so a replica that has lost its claim may have written too.
             let rival = host.ledger().copy.lock().records.iter().find_map(|old| {
-                let blocks = record.outcome == Outcome::Begun || old.outcome != Outcome::Begun;
+                let blocks = (record.outcome == Outcome::Begun && record.after == old.after)
+                    || old.outcome != Outcome::Begun;
                 let is_same =
                     old.is_effect() && old.is_call(&record.owner, &record.name, record.nth);
                 (is_same && blocks).then_some(old.id)
@@ -301,7 +536,13 @@ impl Attempt<'_> {
             if let Some(id) = rival {
                 return if id == record.id { Ok(()) } else { Err(superseded()) };
             }
-            match ledger::append(host, record, with.to_vec()).await {
+            let (mut record, mut with) = (record.clone(), with.to_vec());
+            if record.after.is_some() && host.ledger().copy.lock().bytes > LEDGER_BYTES_MAX {
+                with.extend(
+                    host.running_calls().1.and_then(|chat| spill::write(chat, &mut record)),
+                );
+            }
+            match ledger::append(host, &record, with).await {
                 Ok(()) => return Ok(()),
                 Err(CommitError::Superseded { .. }) => {}
                 Err(CommitError::Unavailable { .. } | CommitError::OutcomeUnknown { .. }) => {

@@ -7,8 +7,16 @@ use super::record::{Outcome, Owner, Record};
 /// The progress of a run. A step's tally lasts for as many turns as its visit.
 #[derive(Default)]
 pub(crate) struct Tally {
-    /// The number of calls with each name.
-    counts: BTreeMap<String, u32>,
+    /// The numbers that this run's calls have taken, by name.
+    pub(super) taken: BTreeMap<String, BTreeSet<u32>>,
+    /// The position at which this run has repeated an unfinished call. The code may take another branch after that.
+    pub(super) repeated_at: Option<u32>,
+    /// The name and position of the last call whose error was replayed as another type.
+    pub(crate) inexact: Option<(String, u32)>,
+    /// The reason that the step must not continue.
+    pub(crate) halt: Option<Halt>,
+    /// A call or a wait has failed because the visit is too long.
+    pub(crate) is_full: bool,
     /// The calls that failed or were dropped. The next call with the same name and input continues one.
     pub(super) unfinished: Vec<Place>,
     /// The records that this run has written or replayed.
@@ -22,18 +30,18 @@ pub(crate) struct Tally {
     pub(super) nonce: Option<String>,
 }
 
-impl Tally {
-    /// Returns the place of the next call.
-    pub(super) fn take_place(&mut self, name: &str, about: Option<String>) -> Place {
-        let is_retry = |place: &Place| place.name == name && place.about == about;
-        if let Some(at) = self.unfinished.iter().position(is_retry) {
-            return self.unfinished.remove(at);
-        }
-        let count = self.counts.entry(name.to_owned()).or_default();
-        *count += 1;
-        Place { name: name.to_owned(), nth: *count - 1, about, finished: None }
-    }
+/// The reason that a step is stopped in the middle of its code.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Halt {
+    /// The code does not match the step's history in this way.
+    Mismatch(String),
+    /// A deploy check has reached this call, which has no result yet.
+    Unrecorded(String),
+    /// The code may have changed since the step's last wait, so the step has to be replayed.
+    Outdated,
+}
 
+impl Tally {
     /// Adds to `records` whatever else a replay of the visit `owner` needs.
     pub(super) fn complete(&mut self, owner: &Owner, records: &mut Vec<Record>) {
         if !records.iter().any(|record| self.committed.iter().any(|old| old.id == record.id)) {
@@ -56,11 +64,18 @@ impl Tally {
 }
 
 /// A call's place among the calls of its run.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Place {
     pub(super) name: String,
     pub(super) nth: u32,
     pub(super) about: Option<String>,
+    pub(super) lane: Option<String>,
+    /// See [`Record::after`].
+    pub(super) after: Option<u32>,
+    /// The idempotency key, once the call has started.
+    pub(super) key: Option<String>,
+    /// Whether this run has made or replayed an earlier attempt at the call.
+    pub(super) is_retry: bool,
     /// The result, if its record may not be stored yet. In a run without records, it marks that the call began.
     pub(super) finished: Option<Record>,
 }

@@ -15,29 +15,14 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::asking::{First, Question, Read, Reader, Validators, asked};
 use super::convo::Convo;
-use super::core::Core;
 use super::identity::Naming;
 use super::input::{number, yes_and_no};
-use super::log::{Ending, Outcome};
-use super::shown::Shown;
-use crate::bot::error::{ConvoError, ReplyError};
+use crate::bot::error::ConvoError;
 use crate::content::positions::whole_number;
 use crate::content::{Button, Content};
-use crate::provider::SendError;
 use crate::types::Message;
-
-/// What becomes of an answer: a value, or the text to ask again with (`None` = the question).
-type Read<T> = Result<T, Option<String>>;
-type Reading<T> = Pin<Box<dyn Future<Output = Read<T>> + Send>>;
-type Reader<T> = Box<dyn Fn(Arc<Message>, Validators) -> Reading<T> + Send + Sync>;
-
-/// Whether `check` and `verify` run. They do not for a stored answer, which they have accepted before.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Validators {
-    Run,
-    Skip,
-}
 
 /// The trait bound for validators passed to [`Ask::verify`].
 ///
@@ -74,39 +59,6 @@ pub struct Ask<'c, S, T = String> {
     read: Reader<T>,
 }
 
-/// What is asked, and what is said where no answer would do.
-///
-/// A content takes 600 bytes, and each future that this passes through keeps room for it while the conversation waits.
-struct Question {
-    content: Arc<Content>,
-    /// Whether it accepts only its choices.
-    closed: bool,
-    /// The words for yes and no, if it asks for one of them.
-    words: Option<yes_and_no::Words>,
-    attempts: Option<u32>,
-    exhausted: Option<Box<Content>>,
-    /// Whether the meaning of an answer depends on the day on which it was sent.
-    depends_on_day: bool,
-    naming: Result<Naming, serde_json::Error>,
-}
-
-impl Question {
-    fn add_buttons<B: Into<Button>>(&mut self, buttons: impl IntoIterator<Item = B>) {
-        let content = Arc::make_mut(&mut self.content);
-        *content = std::mem::take(content).buttons(buttons);
-    }
-
-    /// What is said to ask again: with all there is to choose from.
-    fn again(&self, text: Option<String>) -> Arc<Content> {
-        let Some(text) = text else { return self.content.clone() };
-        let Content { buttons, list, .. } = &*self.content;
-        let mut again = Content::text(text).buttons(buttons.iter().cloned());
-        again.list.clone_from(list);
-        again.numbers_many = self.content.numbers_many;
-        Arc::new(again)
-    }
-}
-
 impl<S, T> fmt::Debug for Ask<'_, S, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Ask").field("text", &self.question.content.text).finish_non_exhaustive()
@@ -131,6 +83,7 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
         let question = Question {
             content: Arc::new(content),
             closed: false,
+            or_signals: Vec::new(),
             words: None,
             attempts: None,
             exhausted: None,
@@ -316,6 +269,43 @@ impl<'c, S, T: Send + 'static> Ask<'c, S, T> {
         self
     }
 
+    /// Declares a former text of the question, so that answers to that text still count. Use it to
+    /// reword a question that open conversations have stored without an [`id`](Ask::id).
+    ///
+    /// The former text is ignored unless the current text contains all of its numbers, in order.
+    pub fn formerly(mut self, text: impl Into<String>) -> Self {
+        if let Ok(naming) = &mut self.question.naming {
+            naming.formerly.push(text.into());
+        }
+        self
+    }
+
+    /// Also ends the question if the [signal](Convo::wait_for) `name` arrives before an answer.
+    ///
+    /// ```no_run
+    /// # use botmesh::bot::First;
+    /// # async fn step(c: &mut botmesh::Convo<()>, hour: std::time::Duration) -> botmesh::Result {
+    /// match c.ask("Pay online, or type a voucher.").or_signal("paid").timeout(hour).await? {
+    ///     First::Answer(voucher) => c.say(format!("Checking {voucher}.")).await?,
+    ///     First::Signal { .. } => c.say("Paid.").await?,
+    ///     First::TimedOut => c.say("The order has expired.").await?,
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias("race", "first"))]
+    pub fn or_signal(self, name: impl Into<String>) -> OrSignal<'c, S, T> {
+        self.first_of(vec![name.into()], None)
+    }
+
+    pub(crate) fn first_of(
+        mut self,
+        signals: Vec<String>,
+        time: Option<Duration>,
+    ) -> OrSignal<'c, S, T> {
+        self.question.or_signals = signals;
+        OrSignal { ask: self, time }
+    }
+
     /// Sets the message to send if an earlier method in the chain rejects the answer. It replaces
     /// that method's error message. If `text` is empty, the question is repeated instead.
     ///
@@ -445,125 +435,6 @@ impl<S, T> fmt::Debug for Within<'_, S, T> {
     }
 }
 
-/// Asks until an answer is taken, the attempts are used up, or the time is.
-async fn asked<T: Send + 'static>(
-    core: Arc<Core>,
-    asked: Question,
-    read: Reader<T>,
-    within: Option<Duration>,
-) -> Result<Option<T>, ConvoError> {
-    let naming = asked
-        .naming
-        .as_ref()
-        .map_err(|error| ConvoError::InvalidAbout { why: error.to_string() })?;
-    let mut question = core.begin_question(naming.identify(&asked.content, asked.words));
-    let Some(awaited) = core.match_answered(question, Shown::prompt_of(&asked.content)) else {
-        return core.diverge(None).await;
-    };
-    if let Some(ending) = core.recall(&awaited, false).await {
-        let outcome = Box::new(Outcome { awaited, ending, identity: None });
-        return Box::pin(replayed(&core, outcome, &read, within.is_some())).await;
-    }
-    if !core.match_open(&mut question, &awaited, |shown| {
-        shown.has_prompt_of(&asked.content, asked.words)
-    }) {
-        return core.diverge(None).await;
-    }
-    let mut said = asked.content.clone();
-    loop {
-        let shown = core.show(question, &asked.content)?;
-        core.ask(said).await?;
-        let message = match core.answer(awaited.clone(), question, within).await {
-            Ok(Some(message)) => message,
-            Ok(None) => {
-                core.record(awaited, || Ending::Elapsed);
-                return Ok(None);
-            }
-            Err(error) => {
-                if let ConvoError::Send(ReplyError::Provider(error)) = &error {
-                    core.record(awaited, || undelivered(error));
-                }
-                return Err(error);
-            }
-        };
-        let is_hedged = message.choice().is_none()
-            && asked.words.is_some_and(|words| words.is_hedged(&message.text));
-        let message = if is_hedged { Some(message) } else { shown.read(message, asked.closed) };
-        let Some(message) = message else {
-            // A tap on another message's button uses no attempt.
-            said = asked.content.clone();
-            continue;
-        };
-        match read(message.clone(), Validators::Run).await {
-            Ok(value) => {
-                let calendar = asked.depends_on_day.then(|| core.scope()).transpose()?;
-                let calendar = calendar.map(|scope| scope.calendar());
-                core.record(awaited, || {
-                    let mut message = Box::new(Arc::unwrap_or_clone(message));
-                    calendar.iter().for_each(|calendar| calendar.pin_day(&mut message));
-                    Ending::Answer(message)
-                });
-                return Ok(Some(value));
-            }
-            Err(again) => said = asked.again(again),
-        }
-        question.tries += 1;
-        if let Some(attempts) = asked.attempts.filter(|attempts| question.tries >= *attempts) {
-            if let Some(last) = asked.exhausted {
-                core.say(*last).await?;
-            }
-            core.exhausted();
-            core.calls.answered(None);
-            core.record(awaited, || Ending::Exhausted(attempts));
-            return Err(ConvoError::AttemptsExhausted { attempts });
-        }
-    }
-}
-
-/// Returns the result that a question had before its step was interrupted.
-async fn replayed<T: Send + 'static>(
-    core: &Core,
-    outcome: Box<Outcome>,
-    read: &Reader<T>,
-    has_timeout: bool,
-) -> Result<Option<T>, ConvoError> {
-    core.calls.answered(None);
-    let result = match &outcome.ending {
-        Ending::Answer(message) => {
-            let message = Arc::new(Message::clone(message));
-            core.hear_again(message.clone());
-            read(message, Validators::Skip).await.ok().map(|value| Ok(Some(value)))
-        }
-        Ending::Elapsed => has_timeout.then_some(Ok(None)),
-        Ending::Exhausted(attempts) => {
-            core.exhausted();
-            Some(Err(ConvoError::AttemptsExhausted { attempts: *attempts }))
-        }
-        Ending::Undelivered { why, window_closed } => {
-            let why = why.clone();
-            let error = match window_closed {
-                true => SendError::WindowClosed { why },
-                false => SendError::Refused { why },
-            };
-            Some(Err(ConvoError::Send(error.into())))
-        }
-        Ending::Paused(_) | Ending::Signal(_) => None,
-    };
-    // The question now parses its answer differently, or has lost its timeout.
-    let Some(result) = result else { return core.diverge(Some(outcome)).await };
-    let Outcome { awaited, ending, .. } = *outcome;
-    core.record(awaited, || ending);
-    result
-}
-
-fn undelivered(error: &SendError) -> Ending {
-    let why = match error {
-        SendError::WindowClosed { why } | SendError::Refused { why } => why.clone(),
-        error => error.to_string(),
-    };
-    Ending::Undelivered { why, window_closed: matches!(error, SendError::WindowClosed { .. }) }
-}
-
 type AnswerFuture<'c, T> = Pin<Box<dyn Future<Output = Result<T, ConvoError>> + Send + 'c>>;
 
 impl<'c, S: Send, T: Send + 'static> IntoFuture for Ask<'c, S, T> {
@@ -575,7 +446,7 @@ impl<'c, S: Send, T: Send + 'static> IntoFuture for Ask<'c, S, T> {
         let core = self.convo.core().clone();
         let Self { question, read, .. } = self;
         Box::pin(async move {
-            match asked(core, question, read, None).await? {
+            match asked(core, question, read, None).await?.into_answer() {
                 Some(value) => Ok(value),
                 // Without a time of its own, a wait that ends interrupts.
                 None => Err(ConvoError::TimedOut),
@@ -591,6 +462,38 @@ impl<'c, S: Send, T: Send + 'static> IntoFuture for Within<'c, S, T> {
     fn into_future(self) -> Self::IntoFuture {
         let core = self.ask.convo.core().clone();
         let Ask { question, read, .. } = self.ask;
-        Box::pin(asked(core, question, read, Some(self.time)))
+        let time = Some(self.time);
+        Box::pin(async move { Ok(asked(core, question, read, time).await?.into_answer()) })
+    }
+}
+
+/// A question that a signal can end. Created by [`Ask::or_signal`].
+#[derive(Debug)]
+#[must_use = "a question is not sent until it is awaited"]
+pub struct OrSignal<'c, S, T = String> {
+    ask: Ask<'c, S, T>,
+    time: Option<Duration>,
+}
+
+impl<S, T> OrSignal<'_, S, T> {
+    /// Adds another signal that ends the question.
+    pub fn or_signal(mut self, name: impl Into<String>) -> Self {
+        self.ask.question.or_signals.push(name.into());
+        self
+    }
+
+    /// Ends the question with [`First::TimedOut`] after `time`. See [`Ask::timeout`].
+    pub fn timeout(self, time: Duration) -> Self {
+        Self { time: Some(time), ..self }
+    }
+}
+
+impl<'c, S: Send, T: Send + 'static> IntoFuture for OrSignal<'c, S, T> {
+    type Output = Result<First<T>, ConvoError>;
+    type IntoFuture = AnswerFuture<'c, First<T>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let Ask { convo, question, read } = self.ask;
+        Box::pin(asked(convo.core().clone(), question, read, self.time))
     }
 }

@@ -14,9 +14,10 @@ use super::core::{Core, FirstAnswer, MidStep, StepPosition, Wait};
 use super::flow::AnyFlow;
 use super::identity::Changed;
 use super::log::{Awaited, Log, OpenWait};
+use super::position::name_of;
 use super::shown::Shown;
 use super::trail::Trail;
-use crate::bot::calls::record::Mark;
+use crate::bot::calls::record::{Mark, Owner};
 use crate::bot::events::Interruption;
 use crate::store::{RowKey, Table};
 use crate::types::{ChatKey, Message, TicketId};
@@ -84,6 +85,27 @@ pub(crate) struct Checkpoint {
     pub(crate) calls: Option<Mark>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) changed: Option<Changed>,
+    /// See [`StepPosition::opened`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) opened: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) held: Option<Box<Hold>>,
+    /// The names of the [pages](super::pages) that precede the log's outcomes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) pages: Vec<String>,
+}
+
+/// The state of a conversation whose code cannot continue it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Hold {
+    pub(crate) why: String,
+    pub(crate) since_ms: u64,
+    /// The answer to the open question.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) answer: Option<Message>,
+    /// Whether the code fails while a call is unfinished, so that each check can repeat that call.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) repeats_call: bool,
 }
 
 fn first_version() -> u32 {
@@ -215,12 +237,48 @@ impl Checkpoint {
             log: core.log(writing.cause),
             calls: core.calls.stored(stand.visit),
             changed: stand.changed,
+            opened: stand.opened,
+            held: None,
+            pages: Vec::new(),
         })
     }
 
     /// Returns the position of the stored visit for recorded calls.
     pub(crate) fn mark(&self) -> Mark {
         self.calls.clone().unwrap_or(Mark { conversation: None, entry: self.visit })
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        name_of(&self.flow, &self.state)
+    }
+
+    /// Returns the owner of the visit's recorded calls.
+    pub(crate) fn owner(&self) -> Owner {
+        let Mark { conversation, entry } = self.mark();
+        let conversation = conversation.map_or_else(|| self.conversation.clone(), String::from);
+        Owner::Visit { conversation, entry, step: self.step.clone() }
+    }
+
+    pub(crate) fn is_persistent(&self) -> bool {
+        self.stub.is_none() && !self.ephemeral
+    }
+
+    /// Returns the open wait, if the log records it.
+    pub(crate) fn wait(&self) -> Option<&OpenWait> {
+        self.log.as_ref()?.wait.as_ref()
+    }
+
+    pub(crate) fn awaits_signal(&self, name: &str) -> bool {
+        self.wait().is_some_and(|wait| wait.signals().iter().any(|awaited| awaited == name))
+    }
+
+    /// Records a plain first question in the log, so that a replay can compare it without having an answer.
+    pub(crate) fn log_first_question(&mut self) {
+        let is_first = self.waits.is_some_and(|waits| waits.question == 0);
+        if let Some(shown) = self.shown.as_ref().filter(|_| is_first) {
+            let wait = OpenWait::new(Awaited::Question(shown.prompt.clone()));
+            self.log.get_or_insert_default().wait.get_or_insert(wait);
+        }
     }
 
     /// The same, but its step runs again from its start and asks anew.
@@ -257,7 +315,7 @@ impl Checkpoint {
 
     /// Returns the thing that the conversation waits for, if the log records it.
     pub(crate) fn awaited(&self) -> Option<&Awaited> {
-        Some(&self.log.as_ref()?.wait.as_ref()?.awaited)
+        Some(&self.wait()?.awaited)
     }
 
     /// Returns `true` if the conversation sleeps or waits for a signal.
@@ -267,7 +325,7 @@ impl Checkpoint {
 
     /// Returns the cluster time of the next timer.
     pub(crate) fn deadline_ms(&self) -> Option<u64> {
-        self.log.as_ref()?.wait.as_ref()?.timeouts.as_ref()?.deadline_ms()
+        self.wait()?.timeouts.as_ref()?.deadline_ms()
     }
 
     /// Returns the number of the send that contained the open question.
@@ -348,6 +406,13 @@ mod tests {
         assert_eq!((shown.question_send(), shown.is_replayable()), (Some(0), false));
         assert_eq!((waiting.deadline_ms(), waiting.is_replayable()), (Some(1_900), true));
         assert!(!overflowed.is_replayable());
+    }
+
+    #[test]
+    fn ch2_a_hold_and_pages_are_read_and_written_unchanged() {
+        crate::codec::golden::json::<Checkpoint>(
+            r#"{"format":1,"flow":"order","fingerprint":"f","version":1,"conversation":"m1.7","step":"item","visit":1,"state":null,"sends":2,"waits":{"question":1},"log":{"wait":{"awaited":{"question":"5a2b3c4d"},"or_signals":["paid"],"cleans_up":true},"overflowed":true},"opened":8,"held":{"why":"no","since_ms":1000,"answer":{"id":"m2","chat":"x:ann","text":"tea","type":"text"},"repeats_call":true},"pages":["1a2b"]}"#,
+        );
     }
 
     #[test]

@@ -186,6 +186,7 @@ where
             core.finish_step().await;
         }
         at = match next {
+            Ok(_) if core.closure().is_some() => return Ended::End,
             Ok(Next(Transition::End)) => return Ended::End,
             Ok(Next(Transition::Switch)) => return Ended::Switch,
             Ok(Next(Transition::Goto(step))) => step,

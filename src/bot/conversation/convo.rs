@@ -121,6 +121,28 @@ impl<S> Convo<S> {
         self.core.set_idle(after, idle);
     }
 
+    /// Lets the rest of this step run cleanup code if the conversation is canceled or times out.
+    ///
+    /// The open wait then returns [`ConvoError::Cancelled`] or [`ConvoError::TimedOut`]. The step can
+    /// still make calls and send messages, but every further wait returns the same error, and the
+    /// conversation ends with the step. Only a persistent flow also cleans up after a restart.
+    ///
+    /// ```no_run
+    /// # async fn release(key: &str) -> botmesh::Result { Ok(()) }
+    /// # async fn step(c: &mut botmesh::Convo<()>) -> botmesh::Result {
+    /// c.enable_cleanup();
+    /// let street = c.ask("Where to?").await;
+    /// if street.is_err() {
+    ///     c.once("release", async |call| release(call.key()).await).await?;
+    /// }
+    /// let street = street?;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias("on_cancel", "finally", "compensate"))]
+    pub fn enable_cleanup(&mut self) {
+        self.core.set_cleanup(true);
+    }
+
     /// Shows a typing indicator until the next reply or the end of the turn. Does nothing if the
     /// platform has no typing indicators.
     pub async fn typing(&self) -> Result<(), ConvoError> {

@@ -12,6 +12,7 @@
 //!    makes the same ids (guarantee G3).
 //! 4. A wait's end acts only through [`Core::due`], asked under a turn: a timer only wakes (guarantee B6).
 
+mod ending;
 mod questions;
 mod waits;
 
@@ -28,6 +29,7 @@ use super::flow_id::Entering;
 use super::identity::Identity;
 pub use super::idle::Idle;
 use super::lent_turn::LentTurn;
+use super::log::Closure;
 pub(crate) use super::position::{FirstAnswer, MidStep, StepPosition, Wait};
 use super::recorder::{Progress, Recorder};
 use super::shown::Shown;
@@ -101,6 +103,9 @@ struct Inner {
     came_at: Option<u32>,
     trail: Trail,
     recorder: Recorder,
+    // Whether the step's next waits let it run cleanup code, and the reason that it is doing so.
+    cleans_up: bool,
+    closure: Option<Closure>,
 }
 
 /// See the module.
@@ -147,6 +152,8 @@ impl Core {
                 came_at: None,
                 trail,
                 recorder,
+                cleans_up: false,
+                closure: None,
             }),
         })
     }
@@ -154,6 +161,13 @@ impl Core {
     /// Where it stands.
     pub(crate) fn stand(&self) -> StepPosition {
         self.inner.lock().stand.clone()
+    }
+
+    /// Returns the name that the author gave to this conversation of `flow`.
+    pub(crate) fn name(&self, flow: &str) -> String {
+        let inner = self.inner.lock();
+        super::position::name_of(flow, inner.stand.state.as_ref().unwrap_or(&Value::Null))
+            .to_owned()
     }
 
     /// The step it is in, and which visit.
@@ -165,8 +179,8 @@ impl Core {
     /// See [`StepPosition::midway`]; with the visit.
     pub(crate) fn midway(&self) -> Option<(u32, MidStep)> {
         let inner = self.inner.lock();
-        // Until it has got back to where its checkpoint says, that says more.
-        if inner.replay.is_some() {
+        // Until it has got back to where its checkpoint says, that says more. A cleanup is repeated from its wait.
+        if inner.replay.is_some() || inner.closure.is_some() {
             return None;
         }
         let midway = match inner.recorder.progress() {
@@ -261,7 +275,7 @@ impl Core {
         self.calls.enter();
         let visit = inner.stand.visit + 1;
         inner.stand = StepPosition::entered(step, visit, state);
-        inner.idle = None;
+        (inner.idle, inner.cleans_up) = (None, false);
         inner.shown = None;
         inner.posts = 0;
         match &inner.scope {
@@ -484,8 +498,12 @@ impl Inner {
     /// another now, or its way. From here on nothing was said before, and the answer to that
     /// question answers no other one.
     fn leave_replay(&mut self) {
-        if !self.recorder.is_replaying() && self.replay.take().is_some() {
-            self.answers.pop_front();
+        if !self.recorder.is_replaying()
+            && self.replay.take().is_some()
+            && let Some((Given::Message(answer), scope)) =
+                self.answers.pop_front().zip(self.scope.as_ref())
+        {
+            scope.keep_unanswered(&answer);
         }
     }
 

@@ -72,7 +72,7 @@ pub(crate) struct FlowOptions {
 }
 
 impl FlowOptions {
-    fn new(name: &'static str, stackful: bool) -> Self {
+    pub(crate) fn new(name: &'static str, stackful: bool) -> Self {
         Self {
             name,
             persistent: false,
@@ -250,7 +250,7 @@ impl<S: State> Flow<S> {
     /// Without a declaration, the value is checked only when a step [waits](Convo::wait_for) for it.
     ///
     /// A flow that declares a signal is stored before its first step runs, which costs one commit.
-    /// The flow can therefore receive a signal that is triggered by its first external call.
+    /// Any other persistent flow is stored before its first [recorded call](Convo::once) or wait.
     #[must_use]
     pub fn signal<T: DeserializeOwned>(mut self, name: &'static str) -> Self {
         let check: SignalCheck = |name, value| {

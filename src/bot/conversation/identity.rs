@@ -29,11 +29,12 @@ pub(crate) struct Identity {
     details: Option<String>,
 }
 
-/// The author's `id` and `about`.
-#[derive(Default)]
+/// The author's `id`, `about` and former texts.
+#[derive(Debug, Default)]
 pub(crate) struct Naming {
     pub(crate) id: Option<String>,
     pub(crate) about: Option<Value>,
+    pub(crate) formerly: Vec<String>,
 }
 
 /// The question at which the last replays of a step diverged.
@@ -45,6 +46,16 @@ pub(crate) struct Changed {
 }
 
 impl Naming {
+    /// Returns the question with each former text. A text with a number that is gone may have named another price.
+    pub(crate) fn former(&self, content: &Content) -> Vec<Content> {
+        let has_same_numbers = |text: &&String| {
+            let mut current = numbers(&content.text);
+            numbers(text).all(|number| current.any(|other| other == number))
+        };
+        let texts = self.formerly.iter().filter(has_same_numbers).cloned();
+        texts.map(|text| Content { text, ..content.clone() }).collect()
+    }
+
     /// Returns the identity of a question, or `None` if its prompt is sufficient.
     pub(crate) fn identify(&self, content: &Content, words: Option<Words>) -> Option<Identity> {
         let about = self.about.clone().map(|mut about| {
@@ -125,7 +136,7 @@ mod tests {
     use super::*;
 
     fn identity(id: Option<&str>, content: Value) -> Option<Identity> {
-        let naming = Naming { id: id.map(str::to_owned), about: None };
+        let naming = Naming { id: id.map(str::to_owned), ..Naming::default() };
         naming.identify(&serde_json::from_value(content).unwrap(), None)
     }
 

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use crate::bot::calendar::Calendar;
+use crate::bot::calls::ledger::Ledger;
 use crate::bot::error::{ReplyError, Result, SignalError};
 use crate::clock::BootInstant;
 use crate::content::{Content, File, Platform};
@@ -49,6 +50,18 @@ pub(crate) trait LentTurn: Send + Sync + Any {
 
     /// Notes that a pending signal was received, or was discarded because of `error`.
     fn signal_taken(&self, id: &str, error: Option<SignalError>);
+
+    /// Returns the lowest ticket of a message that can answer a question of this turn, if messages are journaled.
+    fn answers_from(&self) -> Option<u64>;
+
+    /// Returns the total time of this turn's sleeps.
+    fn slept(&self) -> Duration;
+
+    /// Returns the chat's recorded calls.
+    fn calls(&self) -> &Ledger;
+
+    /// Stores an answer whose question is no longer open, for the operator.
+    fn keep_unanswered(&self, answer: &Message);
 
     /// The bot's calendar.
     fn calendar(&self) -> Calendar;

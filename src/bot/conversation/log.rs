@@ -10,14 +10,19 @@ use serde_json::Value;
 
 use super::identity::Identity;
 use super::timeouts::Timeouts;
+use crate::bot::error::ConvoError;
 use crate::types::Message;
 
 /// The most outcomes that are stored for one visit of a step.
-pub(crate) const OUTCOMES_MAX: usize = 1_000;
+pub(crate) const OUTCOMES_MAX: usize = 4_000;
 /// The total size of those outcomes, as JSON.
-pub(crate) const OUTCOME_BYTES_MAX: usize = 128 * 1024;
-/// The most signals that a conversation stores until it waits for them.
+pub(crate) const OUTCOME_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The size of one answer, as JSON. A larger one would not fit into a page.
+pub(crate) const ANSWER_BYTES_MAX: usize = 512 * 1024;
+/// The number of pending signals at which a sender is rejected.
 pub(crate) const SIGNALS_MAX: usize = 16;
+/// The total size of the pending signals, including those that were accepted while others were still queued.
+pub(crate) const PENDING_BYTES_MAX: usize = 320 * 1024;
 /// The size of one signal's value, as JSON.
 pub(crate) const SIGNAL_BYTES_MAX: usize = 16 * 1024;
 /// The start of the id of a signal's journaled message.
@@ -48,7 +53,7 @@ pub(crate) struct Log {
     /// The ids of the signals that a step had received when they became dead letters. A retry must not deliver them again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) received: Vec<String>,
-    /// The outcomes exceeded a limit and are not stored.
+    /// The checkpoint lacks outcomes. They are in its pages, or an earlier release has dropped them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) overflowed: bool,
 }
@@ -75,11 +80,27 @@ impl Log {
         }
     }
 
+    /// Returns the position that the step reached with its last answer.
+    pub(crate) fn answer_position(&self) -> Option<u32> {
+        let last = self.outcomes.iter().rposition(Outcome::is_answer)?;
+        self.outcomes[..=last]
+            .iter()
+            .filter(|one| one.awaited != Awaited::Sleep)
+            .count()
+            .try_into()
+            .ok()
+    }
+
+    /// Returns the signals that this visit has received, followed by the pending ones.
+    pub(crate) fn all_signals(&self) -> impl Iterator<Item = &Signal> {
+        self.outcomes.iter().filter_map(Outcome::signal).chain(&self.signals)
+    }
+
     /// Undoes the last answer and all outcomes after it, and returns that answer.
     pub(crate) fn undo_answer(&mut self) -> Option<Outcome> {
         let undone = self.outcomes.split_off(self.outcomes.iter().rposition(Outcome::is_answer)?);
         let answer = undone.first().cloned();
-        self.signals.splice(0..0, undone.into_iter().filter_map(Outcome::into_signal));
+        self.signals.splice(0..0, undone.iter().filter_map(Outcome::signal).cloned());
         answer
     }
 }
@@ -121,10 +142,32 @@ impl Outcome {
         matches!(self.ending, Ending::Answer(_) | Ending::Exhausted(_))
     }
 
-    pub(crate) fn into_signal(self) -> Option<Signal> {
-        match self.ending {
-            Ending::Signal(signal) => Some(signal),
-            _ => None,
+    pub(crate) fn message(&self) -> Option<&Message> {
+        if let Ending::Answer(message) = &self.ending { Some(message) } else { None }
+    }
+
+    pub(crate) fn signal(&self) -> Option<&Signal> {
+        if let Ending::Signal(signal) = &self.ending { Some(signal) } else { None }
+    }
+}
+
+/// Returns a part of a log as JSON.
+pub(crate) fn json_of(part: &(impl Serialize + ?Sized)) -> Vec<u8> {
+    serde_json::to_vec(part).expect("a log has only string keys")
+}
+
+/// The reason that a conversation ends while its step waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Closure {
+    Canceled,
+    TimedOut,
+}
+
+impl From<Closure> for ConvoError {
+    fn from(closure: Closure) -> Self {
+        match closure {
+            Closure::Canceled => Self::Cancelled,
+            Closure::TimedOut => Self::TimedOut,
         }
     }
 }
@@ -145,6 +188,9 @@ pub(crate) enum Ending {
     Undelivered { why: String, window_closed: bool },
     /// The wait received this signal.
     Signal(Signal),
+    /// The conversation is ending, and runs its cleanup code. No checkpoint follows this outcome.
+    #[serde(skip)]
+    Closed(Closure),
 }
 
 /// A wait that has not ended.
@@ -153,9 +199,34 @@ pub(crate) struct OpenWait {
     pub(crate) awaited: Awaited,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) timeouts: Option<Timeouts>,
+    /// The signals that end a question before it is answered.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) or_signals: Vec<String>,
+    /// Whether the step's code runs if the conversation is canceled or times out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) cleans_up: bool,
 }
 
 impl OpenWait {
+    pub(crate) fn new(awaited: Awaited) -> Self {
+        Self { awaited, timeouts: None, or_signals: Vec::new(), cleans_up: false }
+    }
+
+    /// Returns the names of the signals that end the wait.
+    pub(crate) fn signals(&self) -> &[String] {
+        match &self.awaited {
+            Awaited::Signal(name) => std::slice::from_ref(name),
+            _ => &self.or_signals,
+        }
+    }
+
+    /// Delays the timers by the length of a hold. A sleep still ends at its original time.
+    pub(crate) fn delay(&mut self, by_ms: u64) {
+        if let Some(timeouts) = self.timeouts.as_mut().filter(|_| self.awaited != Awaited::Sleep) {
+            timeouts.since_ms = timeouts.since_ms.saturating_add(by_ms);
+        }
+    }
+
     /// Restarts the timers after a handoff. A sleep still ends at its original time.
     pub(crate) fn restart(&mut self, now_ms: u64) {
         if let Some(timeouts) = self.timeouts.as_mut().filter(|_| self.awaited != Awaited::Sleep) {

@@ -9,6 +9,7 @@
 //! waits, so its replay continues to any later question, sleep or signal wait.
 
 pub(crate) mod ask;
+mod asking;
 pub(crate) mod checkpoint;
 pub(crate) mod code;
 pub(crate) mod convo;
@@ -21,16 +22,20 @@ mod idle;
 mod input;
 pub(crate) mod lent_turn;
 pub(crate) mod log;
+pub(crate) mod operator;
+pub(crate) mod pages;
 pub(crate) mod position;
 pub(crate) mod recorder;
 pub(crate) mod script;
 pub(crate) mod shown;
+pub(crate) mod signals;
 pub(crate) mod steps;
 pub(crate) mod timeouts;
 pub(crate) mod trail;
 pub(crate) mod waiting;
 
-pub use ask::{Ask, Verify, Within};
+pub use ask::{Ask, OrSignal, Verify, Within};
+pub use asking::First;
 pub use convo::Convo;
 pub use core::Idle;
 pub use flow::Flow;

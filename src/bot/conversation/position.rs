@@ -29,6 +29,8 @@ pub(crate) struct StepPosition {
     /// Where it waits.
     pub(crate) waits: Option<Wait>,
     pub(crate) changed: Option<Changed>,
+    /// A message with a lower ticket was sent before the latest wait began.
+    pub(crate) opened: Option<u64>,
 }
 
 impl StepPosition {
@@ -43,6 +45,7 @@ impl StepPosition {
             first: FirstAnswer::Open,
             waits: None,
             changed: None,
+            opened: None,
         }
     }
 
@@ -63,6 +66,14 @@ impl StepPosition {
             _ => None,
         }
     }
+}
+
+/// The flow that runs all conversations of an HTTP handler. Its state has the author's `name`.
+pub(crate) const HANDLER_FLOW: &str = "handler";
+
+/// Returns the name that the author gave to a conversation.
+pub(crate) fn name_of<'a>(flow: &'a str, state: &'a Value) -> &'a str {
+    state["name"].as_str().filter(|_| flow == HANDLER_FLOW).unwrap_or(flow)
 }
 
 /// Returns the id that a conversation had before the message that began it was retried as a dead letter.

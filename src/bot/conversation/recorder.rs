@@ -2,12 +2,12 @@
 //!
 //! A replay is silent until it is back at the position of its [`Log`]. If the step takes another path before that, it
 //! has *diverged*: some of its suppressed replies may never have been sent. The runtime then drops that run, and
-//! starts another one with only the outcomes that matched.
+//! either holds the conversation or starts another run with only the outcomes that matched.
 
 use std::collections::VecDeque;
 
 use super::log::{
-    Awaited, Ending, Log, Mark, OUTCOME_BYTES_MAX, OUTCOMES_MAX, OpenWait, Outcome, Signal,
+    Awaited, Ending, Log, Mark, OUTCOME_BYTES_MAX, OUTCOMES_MAX, OpenWait, Outcome, Signal, json_of,
 };
 use super::shown::Shown;
 
@@ -22,7 +22,10 @@ pub(crate) struct Recorder {
     log: Log,
     /// Whether this turn's message is the last answer among the outcomes.
     answered: bool,
-    is_overflow_reported: bool,
+    /// The number of outcomes other than sleeps.
+    position: u32,
+    /// The size of their endings.
+    bytes: usize,
     replay: Option<Box<Replaying>>,
     has_diverged: bool,
 }
@@ -77,9 +80,29 @@ impl Recorder {
         self.is_stored = self.is_stored || (self.is_on && is_supported());
     }
 
-    /// Returns `true` if the stored log has all outcomes of this visit.
-    pub(crate) fn is_complete(&self) -> bool {
-        self.is_stored && !self.log.overflowed
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    pub(crate) fn position(&self) -> u32 {
+        self.position
+    }
+
+    pub(crate) fn has_pages(&self) -> bool {
+        self.is_stored && super::pages::is_full(self.position, self.bytes)
+    }
+
+    /// Returns `true` if the visit cannot store another outcome.
+    pub(crate) fn is_full(&self) -> bool {
+        self.log.outcomes.len() >= OUTCOMES_MAX || self.bytes >= OUTCOME_BYTES_MAX
+    }
+
+    /// Returns the open wait of the checkpoint that is being replayed.
+    pub(crate) fn goal(&self) -> Option<&OpenWait> {
+        match &self.replay.as_ref()?.goal {
+            Goal::Wait(open) => Some(&open.wait),
+            Goal::Mark(_) => None,
+        }
     }
 
     pub(crate) fn is_replaying(&self) -> bool {
@@ -114,7 +137,7 @@ impl Recorder {
     pub(crate) fn enter_step(&mut self, lang: Option<&str>) {
         self.log = std::mem::take(&mut self.log).for_new_visit();
         self.set_lang(lang);
-        (self.answered, self.is_overflow_reported) = (false, false);
+        (self.answered, self.position, self.bytes) = (false, 0, 0);
     }
 
     /// Notes that another message is being handled.
@@ -134,7 +157,9 @@ impl Recorder {
         let Some(replay) = &mut self.replay else { return Recalled::Open };
         // A loop that polls may need fewer sleeps this time.
         while *awaited != Awaited::Sleep
-            && replay.outcomes.front().is_some_and(|next| next.awaited == Awaited::Sleep)
+            && replay.outcomes.front().is_some_and(|next| {
+                next.awaited == Awaited::Sleep && !matches!(next.ending, Ending::Closed(_))
+            })
         {
             replay.outcomes.pop_front();
         }
@@ -193,10 +218,13 @@ impl Recorder {
             return None;
         }
         self.answered |= outcome.is_answer() && self.replay.is_none();
-        outcomes.push(outcome);
-        if outcomes.len() > OUTCOMES_MAX || self.log.overflowed {
-            self.overflow();
+        if matches!(outcome.ending, Ending::Closed(_)) {
+            self.position += 1;
+        } else if outcome.awaited != Awaited::Sleep {
+            self.position += 1;
+            self.bytes += json_of(&outcome.ending).len();
         }
+        outcomes.push(outcome);
         let reached = match self.replay.as_deref() {
             Some(Replaying { outcomes, goal: Goal::Mark(mark), .. }) if outcomes.is_empty() => {
                 Some(*mark)
@@ -208,17 +236,6 @@ impl Recorder {
         }
         self.log.mark = Some(Mark { answered: self.answered, ..at });
         reached
-    }
-
-    fn overflow(&mut self) {
-        (self.log.outcomes, self.log.overflowed) = (Vec::new(), true);
-    }
-
-    /// Returns `true` once for a visit whose outcomes exceed a limit.
-    pub(crate) fn take_overflow(&mut self) -> bool {
-        let is_new = self.is_stored && self.log.overflowed && !self.is_overflow_reported;
-        self.is_overflow_reported |= is_new;
-        is_new
     }
 
     /// Marks the replay as diverged. `unused` is an outcome that was recalled but is no longer valid.
@@ -241,7 +258,6 @@ impl Recorder {
         let settled = without_last_pause(&self.log.outcomes).len();
         match self.log.mark {
             _ if !self.is_stored => Progress::NoOutcome,
-            _ if self.log.overflowed => Progress::Unsettled,
             _ if settled == 0 => Progress::NoOutcome,
             Some(_) => Progress::Outcomes(settled),
             None => Progress::Unsettled,
@@ -249,21 +265,16 @@ impl Recorder {
     }
 
     /// Returns the log for a checkpoint, or `None` if the checkpoint is complete without one.
-    pub(crate) fn log(&mut self, wait: Option<OpenWait>, cause: Option<&str>) -> Option<Log> {
+    pub(crate) fn log(&self, wait: Option<OpenWait>, cause: Option<&str>) -> Option<Log> {
         if !self.is_stored {
             return None;
         }
-        let outcomes = &self.log.outcomes;
-        if !outcomes.is_empty()
-            && serde_json::to_vec(outcomes).is_ok_and(|json| json.len() > OUTCOME_BYTES_MAX)
-        {
-            self.overflow();
-        }
-        let is_plain = |wait: &OpenWait| wait.awaited.is_question() && wait.timeouts.is_none();
+        let is_plain = |wait: &OpenWait| {
+            wait.awaited.is_question() && *wait == OpenWait::new(wait.awaited.clone())
+        };
         let Log { outcomes, signals, received, .. } = &self.log;
         let is_empty = outcomes.is_empty() && signals.is_empty() && received.is_empty();
-        if is_empty && !self.log.overflowed && cause.is_none() && wait.as_ref().is_none_or(is_plain)
-        {
+        if is_empty && cause.is_none() && wait.as_ref().is_none_or(is_plain) {
             return None;
         }
         let mut log = Log { wait, cause: cause.map(str::to_owned), ..self.log.clone() };

@@ -11,25 +11,15 @@ use serde::de::DeserializeOwned;
 
 use super::convo::Convo;
 use super::core::Core;
-use super::log::{Awaited, Ending, Outcome, Signal};
+use super::log::{Awaited, Ending, OpenWait, Outcome};
 use super::position::first_id;
-use crate::bot::error::{ConvoError, SignalError};
+use super::signals::{check_wait, take_signal};
+use crate::bot::error::ConvoError;
 
 /// A shorter sleep holds the chat's turn, so that a typing indicator stays on and early answers wait in the queue.
 const DURABLE_SLEEP_MIN: Duration = Duration::from_secs(5);
-/// The longest name of a signal, in bytes.
-const NAME_BYTES_MAX: usize = 128;
-
-/// Checks that a signal's name is valid.
-pub(crate) fn check_signal_name(name: &str) -> Result<(), SignalError> {
-    if (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control) {
-        return Ok(());
-    }
-    Err(SignalError::Invalid {
-        name: name.chars().take(NAME_BYTES_MAX).collect(),
-        why: format!("the name must have 1 to {NAME_BYTES_MAX} bytes and no control characters"),
-    })
-}
+/// After this total, even a short sleep releases the turn, so that the user can cancel a loop that polls.
+const PAUSES_MAX: Duration = Duration::from_secs(10);
 
 impl<S> Convo<S> {
     /// Pauses the step for `time`.
@@ -40,7 +30,8 @@ impl<S> Convo<S> {
     /// their other messages go to the routes. See also
     /// [`Flow::busy_message`](crate::Flow::busy_message).
     ///
-    /// Any other sleep holds the chat's turn, so the user's messages wait until it ends.
+    /// Any other sleep holds the chat's turn, so the user's messages wait until it ends. Once a
+    /// persistent flow has slept for ten seconds in one turn, its next sleep is a replicated timer.
     ///
     /// # Errors
     ///
@@ -55,8 +46,8 @@ impl<S> Convo<S> {
     ///
     /// Send a signal with [`BotHandle::signal`](crate::bot::BotHandle::signal) or over HTTP. A
     /// signal that arrived earlier in this conversation is returned immediately. If a signal's
-    /// value is not a `T`, the bot discards the signal and emits an error event, and the wait
-    /// continues.
+    /// value is not a `T`, the bot stores the signal for the operator and emits an error event, and
+    /// the wait continues.
     ///
     /// The wait has no timeout unless you add [`within`](WaitFor::within). The user's messages are
     /// handled as they are during a long [`sleep`](Convo::sleep).
@@ -92,8 +83,9 @@ impl<S> Convo<S> {
 async fn sleep(core: Arc<Core>, time: Duration) -> Result<(), ConvoError> {
     let scope = core.scope()?;
     let limit = scope.step_timeout();
-    let is_pause = !core.is_logged() || time < DURABLE_SLEEP_MIN.min(limit);
-    let ending = match core.recall(&Awaited::Sleep, is_pause).await {
+    let is_pause =
+        !core.is_logged() || (time < DURABLE_SLEEP_MIN.min(limit) && scope.slept() < PAUSES_MAX);
+    let ending = match core.recall(&Awaited::Sleep, is_pause).await? {
         Some(ending) => ending,
         None if is_pause && !core.is_at_stored_sleep() => {
             if time >= limit {
@@ -108,7 +100,7 @@ async fn sleep(core: Arc<Core>, time: Duration) -> Result<(), ConvoError> {
         None => {
             // The turn ends during the wait, and must not stay in memory.
             drop(scope);
-            let waiting = core.begin_wait(Awaited::Sleep, None, Some(time))?;
+            let waiting = core.begin_wait(OpenWait::new(Awaited::Sleep), None, Some(time))?;
             std::future::poll_fn(|cx| waiting.poll_elapsed(cx)).await?;
             Ending::Elapsed
         }
@@ -162,12 +154,9 @@ async fn receive<T: DeserializeOwned>(
     name: String,
     within: Option<Duration>,
 ) -> Result<Option<T>, ConvoError> {
-    check_signal_name(&name)?;
-    if !core.is_logged() {
-        return Err(SignalError::Unsupported { name }.into());
-    }
+    check_wait(&core, &name)?;
     let awaited = Awaited::Signal(name.clone());
-    if let Some(ending) = core.recall(&awaited, false).await {
+    if let Some(ending) = core.recall(&awaited, false).await? {
         let value = match &ending {
             Ending::Signal(signal) => {
                 core.calls.signaled(&signal.id);
@@ -182,36 +171,17 @@ async fn receive<T: DeserializeOwned>(
         }
         return core.diverge(Some(Box::new(Outcome { awaited, ending, identity: None }))).await;
     }
-    let waiting = core.begin_wait(awaited.clone(), None, within)?;
-    let received = std::future::poll_fn(|cx| match take_signal::<T>(&core, &name) {
-        Some(found) => Poll::Ready(Ok(Some(found))),
-        None => waiting.poll_elapsed(cx).map_ok(|()| None),
-    })
-    .await?;
+    let waiting = core.begin_wait(OpenWait::new(awaited.clone()), None, within)?;
+    let received =
+        std::future::poll_fn(|cx| match take_signal::<T>(&core, std::slice::from_ref(&name)) {
+            Some(found) => Poll::Ready(Ok(Some(found))),
+            None => waiting.poll_elapsed(cx).map_ok(|()| None),
+        })
+        .await?;
     drop(waiting);
     let (value, signal) = received.unzip();
     core.record(awaited, || signal.map_or(Ending::Elapsed, Ending::Signal));
     Ok(value)
-}
-
-/// Takes the oldest pending signal with this name that is a `T`, and discards the older ones that are not.
-fn take_signal<T: DeserializeOwned>(core: &Core, name: &str) -> Option<(T, Signal)> {
-    let scope = core.scope().ok()?;
-    loop {
-        let signal = core.with_signals(|pending| {
-            Some(pending.remove(pending.iter().position(|signal| signal.name == name)?))
-        })?;
-        match T::deserialize(&signal.value) {
-            Ok(value) => {
-                scope.signal_taken(&signal.id, None);
-                core.calls.signaled(&signal.id);
-                return Some((value, signal));
-            }
-            Err(error) => {
-                scope.signal_taken(&signal.id, Some(SignalError::wrong_type::<T>(name, &error)));
-            }
-        }
-    }
 }
 
 type Received<'c, T> = Pin<Box<dyn Future<Output = Result<T, ConvoError>> + Send + 'c>>;

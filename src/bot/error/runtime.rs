@@ -182,8 +182,8 @@ pub enum RuntimeError {
         /// The reason, which names the signal.
         source: SignalError,
     },
-    /// One visit of a step has too many answers, timeouts, sleeps and signals to store. The
-    /// conversation continues in memory.
+    /// One visit of a step has too many answers, timeouts, sleeps and signals to store. This error
+    /// is no longer reported: the step receives [`ConvoError::TooLong`](super::ConvoError::TooLong).
     #[error(
         "step {step} of flow {flow} in {chat} exceeds the limit of {max} stored answers, sleeps and \
          signals or {bytes_max} bytes, so a failover would restart it; split the step, or loop \

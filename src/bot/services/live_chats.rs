@@ -61,7 +61,7 @@ impl Live {
             return false;
         };
         if row.is_logged {
-            return self.core.is_fully_logged();
+            return self.core.is_logged();
         }
         let is_at_first = self.core.stand().waits.is_some_and(|wait| wait.question == 0);
         is_at_first && self.core.due_at().is_none()

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::leftovers;
 use super::scope::{Scope, Stored};
 use super::state::TurnRun;
 use crate::bot::calls::ledger::{Host, Ledger, Remains};
@@ -114,7 +115,13 @@ impl<S> Convo<S> {
 
     pub(super) fn step_run(&self) -> Result<Run, ConvoError> {
         let core = self.core();
-        Ok(core.calls.run(self.turn_scope()?, &core.id, core.step().0))
+        let (after, is_replaying) =
+            (core.is_logged().then(|| core.position()), core.is_replaying());
+        Ok(Run {
+            after,
+            is_replaying,
+            ..core.calls.run(self.turn_scope()?, &core.id, core.step().0)
+        })
     }
 
     /// Returns the user's persistent state. See [`Ctx::user`](crate::bot::context::Ctx::user).
@@ -199,11 +206,11 @@ impl TurnRun {
                 Remains::Nothing
             }
         };
-        let (row, ticket) = (self.scope.ledger_row(), self.scope.pending_ticket());
-        let (write, unused) = ledger.settle(row, ticket, remains);
-        if let Some(write) = write {
-            self.scope.write_at_end(write);
-        }
-        unused
+        let (writes, unused) =
+            ledger.settle(self.scope.chat(), self.scope.pending_ticket(), remains);
+        let names = unused.iter().map(|record| record.name.clone()).collect();
+        let leftover = leftovers::of_unused_calls(&self.scope, unused);
+        writes.into_iter().chain(leftover).for_each(|write| self.scope.write_at_end(write));
+        names
     }
 }

@@ -3,9 +3,9 @@
 use super::early_commit::Progress;
 use super::effects::{Closing, Commit};
 use super::gather::Batch;
-use super::recent;
 use super::scope::{Scope, Stored};
 use super::state::TurnRun;
+use super::{leftovers, recent, stored};
 use crate::bot::calls::ledger::Host;
 use crate::bot::conversation::checkpoint::{self, Keeping};
 use crate::bot::delivery::send::back_off;
@@ -43,11 +43,18 @@ pub(super) async fn commit(
     recent::store_titles(scope).await;
     scope.stops().consume().await.into_iter().for_each(|write| scope.write_at_end(write));
     let unused = match &after {
-        After::Waits(live) => run.settle_calls(Some(live), false),
-        After::Over => run.settle_calls(None, false),
+        After::Waits(live) => {
+            scope.discard_unclaimed_signals(Some(&live.core));
+            run.settle_calls(Some(live), false)
+        }
+        After::Over => {
+            scope.discard_unclaimed_signals(None);
+            run.settle_calls(None, false)
+        }
         After::Same(_) => run.settle_calls(None, true),
         After::Untouched => Vec::new(),
     };
+    leftovers::of_inputs(scope).into_iter().for_each(|write| scope.write_at_end(write));
     let effects = std::mem::take(&mut *scope.effects.lock());
     let mut stored = Vec::new();
     if !effects.notes.is_empty() {
@@ -91,7 +98,6 @@ pub(super) async fn commit(
     scope.deliver(&direct).await;
     match after {
         After::Waits(mut live) => {
-            run.report_losses(Some(&live));
             let stub = matches!(run.runtime.keeping(&live.flow, &live.core), Keeping::Stub(_));
             let row = revision.map(|revision| LiveRow {
                 revision,
@@ -101,9 +107,8 @@ pub(super) async fn commit(
             (live.row, live.stored) = (row.or(live.row.filter(|_| stub)), None);
             run.put(held, live);
         }
-        After::Over => run.report_losses(None),
         After::Same(Some(live)) => run.put(held, live),
-        After::Same(None) | After::Untouched => {}
+        After::Over | After::Same(None) | After::Untouched => {}
     }
     if !releases {
         turn.keep(scope.said_so_far());
@@ -120,13 +125,16 @@ fn conversation_writes(run: &TurnRun, after: &After) -> Result<Vec<Op>, RuntimeE
     };
     let write = match live.map(|live| (live, run.runtime.keeping(&live.flow, &live.core))) {
         None | Some((_, Keeping::Nothing)) => (scope.stored() != Stored::Known(None))
-            .then(|| Op::Delete { row: checkpoint::row(scope.chat()), expect: scope.expect() }),
+            .then(|| Op::Delete { row: checkpoint::row(scope.chat()), expect: scope.expect() })
+            .into_iter()
+            .chain(stored::obsolete(scope, None))
+            .collect(),
         // A stub is written once.
-        Some((live, Keeping::Stub(_))) if live.row.is_some_and(|row| row.stub) => None,
-        Some((live, _)) => Some(Progress::new(run, live, false).put(false).map_err(|why| {
+        Some((live, Keeping::Stub(_))) if live.row.is_some_and(|row| row.stub) => Vec::new(),
+        Some((live, _)) => Progress::new(run, live, false).put(false).map_err(|why| {
             let source = EnterError::State { flow: live.flow.plan.name.to_owned(), why };
             RuntimeError::Enter { chat: run.chat(), source }
-        })?),
+        })?,
     };
     let deadline = scope.deadline_write(live.and_then(|live| live.core.deadline_ms()));
     Ok(write.into_iter().chain(deadline).collect())

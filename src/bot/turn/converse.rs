@@ -8,19 +8,22 @@ use tracing::Instrument;
 
 use super::early_commit::Progress;
 use super::run_step::{Driven, drive};
-use super::state::{End, Fresh, TurnRun};
+use super::state::{End, Exit, Fresh, Mismatch, OpenConversation, TurnRun};
+use super::{cleanup, replay};
 use crate::bot::command::is_typed;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::code::{BeginError, Ended, StartPoint};
 use crate::bot::conversation::core::{Core, Given, Replay};
 use crate::bot::conversation::flow::{AnyFlow, FlowOptions};
 use crate::bot::conversation::flow_id::Entering;
-use crate::bot::conversation::log::Log;
+use crate::bot::conversation::lent_turn::LentTurn;
+use crate::bot::conversation::log::{Closure, Log};
 use crate::bot::conversation::recorder::Recorder;
 use crate::bot::conversation::timeouts::Due;
 use crate::bot::error::{BoxError, ConvoError, EnterError, RuntimeError, ServiceFailure};
 use crate::bot::services::live_chats::Live;
 use crate::content::Content;
+use crate::types::Message;
 
 /// A conversation under way, and the record of how far it is stored.
 struct Run {
@@ -75,11 +78,6 @@ impl TurnRun {
 
     /// Gives the message to the conversation that waits in memory.
     pub(crate) async fn answered(&self, live: Box<Live>, ctx: &Ctx) -> End {
-        let end = self.cancelled(&live.flow.options(&live.core), &live.core.id, ctx).await;
-        if let Some(end) = end {
-            self.let_go(live, ConvoError::Cancelled).await;
-            return end;
-        }
         let again = live.row.is_some_and(|row| !row.stub);
         if live.flow.plan.goes_back(ctx.text())
             && let Some(before) = self.gone_back(&live)
@@ -103,18 +101,23 @@ impl TurnRun {
         Some(before)
     }
 
-    /// Where the message is the flow's cancelling word, says so.
-    pub(crate) async fn cancelled(&self, flow: &FlowOptions, id: &str, ctx: &Ctx) -> Option<End> {
-        let cancels = |word: &str| is_typed(word, ctx.text());
-        let (_, reply) = flow.cancel.iter().find(|(word, _)| cancels(word))?.clone();
+    /// Returns `true` if the message is one of the flow's cancel words, and sends the reply to that word.
+    pub(super) async fn is_canceled(&self, flow: &FlowOptions, id: &str, ctx: &Ctx) -> Exit<bool> {
+        let Some((_, reply)) = flow.cancel.iter().find(|(word, _)| is_typed(word, ctx.text()))
+        else {
+            return Ok(false);
+        };
         let id = format!("{}/{id}/cancel", self.scope.chat());
         // Who hears that it is over is not asked on.
         self.scope.hold();
-        Some(
-            Box::pin(self.scope.send_own(id, reply.into()))
-                .await
-                .map_or_else(End::Failed, |()| End::Over),
-        )
+        Box::pin(self.scope.send_own(id, reply.as_str().into())).await?;
+        Ok(true)
+    }
+
+    /// Reports and stores a message whose question is no longer open.
+    pub(super) fn leave_unanswered(&self, flow: &str, message: &Message) {
+        self.report_unhandled(flow);
+        self.scope.keep_unanswered(message);
     }
 
     /// Lets a conversation's own code see why it ends; it can say nothing any more.
@@ -146,33 +149,47 @@ impl TurnRun {
                     Ok(next) => (run, given) = (self.start(next, hooked), left),
                     Err(error) => return step_failed(again, error),
                 },
-                Driven::Waits if run.live.core.has_diverged() => {
-                    if let Some(end) =
-                        Box::pin(self.end_if_unstable(run.live.flow.plan.name, &run.live.core))
-                            .await
-                    {
-                        return end;
+                Driven::Waits
+                    if run.live.core.has_diverged() || run.live.core.calls.halt().is_some() =>
+                {
+                    let next = match Box::pin(replay::rerun(self, run.live)).await {
+                        Ok(next) => next,
+                        Err(end) => return end,
+                    };
+                    if let Some(Given::Message(message)) = left.first() {
+                        self.leave_unanswered(next.flow.plan.name, message);
                     }
-                    if left.iter().any(|given| matches!(given, Given::Message(_))) {
-                        self.report_unhandled(run.live.flow.plan.name);
-                    }
-                    match self.rewound(&run.live) {
-                        Ok(next) => (run, given) = (self.start(next, hooked), Vec::new()),
-                        Err(error) => return End::Failed(error),
-                    }
+                    (run, given) = (self.start(next, hooked), Vec::new());
                 }
                 Driven::Done(Ended::End) if left.iter().any(|g| matches!(g, Given::Message(_))) => {
                     return End::Unanswered;
                 }
                 driven => {
                     let progress = run.progress.clone();
-                    let end = self.ended(run, driven, again);
+                    let end = match self.ended(run, driven, again) {
+                        End::Failed(error)
+                            if error.service_failure().is_none() && progress.core.is_logged() =>
+                        {
+                            Box::pin(self.persistent_step_failed(&progress.core, error)).await
+                        }
+                        end => end,
+                    };
                     if matches!(end, End::Failed(_)) {
                         progress.failed().await;
                     }
                     return end;
                 }
             }
+        }
+    }
+
+    /// Ends the turn without a retry if every attempt would fail in the same way.
+    async fn persistent_step_failed(&self, core: &Core, error: RuntimeError) -> End {
+        let is_full = core.calls.with_tally(|tally| tally.is_full);
+        match replay::changed_error(core) {
+            Some(why) => End::Mismatch(Mismatch::Binding(why)),
+            None if is_full && !core.is_replaying() => self.abort(error).await,
+            None => End::Failed(error),
         }
     }
 
@@ -262,6 +279,14 @@ impl TurnRun {
             Driven::Done(Ended::End | Ended::Switch) => End::Over,
             Driven::Done(Ended::Failed(source)) => match core.interrupted() {
                 Some(ConvoError::LeaseLost { reason, .. }) => End::Lost(reason),
+                _ if core.closure().is_some()
+                    && matches!(
+                        source.downcast_ref(),
+                        Some(ConvoError::Cancelled | ConvoError::TimedOut)
+                    ) =>
+                {
+                    End::Over
+                }
                 _ if core.gave_up() && ServiceFailure::of(&*source).is_none() => {
                     tracing::info!(chat = %self.scope.shown(), %source, "conversation ended after too many invalid answers");
                     End::Over
@@ -325,8 +350,9 @@ impl TurnRun {
         if let Some(text) = text {
             self.say_for(live.flow.plan.name, live.core.clone(), text).await;
         }
-        self.let_go(live, ConvoError::TimedOut).await;
-        End::Over
+        let (Ok(end) | Err(end)) =
+            cleanup::close(self, OpenConversation::Memory(live), Closure::TimedOut).await;
+        end
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::any::Any;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::scope::Scope;
 use crate::bot::conversation::convo::Convo;
@@ -54,6 +55,12 @@ impl<S> Convo<S> {
         let latest = self.core().heard().filter(|message| !message.kind.starts_with(OWN_KINDS))?;
         let hooked = self.turn_scope().ok().and_then(|scope| scope.after_hooks());
         Some(hooked.filter(|hooked| hooked.id == latest.id).unwrap_or(latest))
+    }
+
+    /// Returns `true` if `deploy check` is replaying the conversation. Recorded calls do not run
+    /// during a check, but all other code does.
+    pub fn is_deploy_check(&self) -> bool {
+        self.turn_scope().is_ok_and(|scope| scope.calls.is_check.load(Ordering::Acquire))
     }
 
     /// Returns the attempt number of the current turn, starting at 1. See

@@ -7,16 +7,27 @@ use super::inbound::Inbound;
 use super::kind::Kind;
 use super::scope::Stored;
 use super::state::{End, Exit, OpenConversation, TurnRun};
-use super::{enter, failures, handoff, wake};
+use super::{command, enter, failures, give_on, handoff, hold, stored, wake};
 use crate::bot::calls::ledger::{self, Host};
 use crate::bot::conversation::checkpoint::{self, Checkpoint};
+use crate::bot::conversation::position::first_id;
 use crate::bot::delivery::record;
-use crate::bot::error::RuntimeError;
+use crate::bot::error::{RuntimeError, ServiceFailure};
 use crate::bot::services::live_chats::Held;
 
 pub(super) async fn dispatch(run: &TurnRun, batch: &mut Batch, held: &mut Held) -> End {
     let mut found = OpenConversation::Nothing;
     let (Ok(end) | Err(end)) = work(run, batch, &mut found, held).await;
+    let (Ok(end) | Err(end)) = match end {
+        End::Mismatch(mismatch) => Box::pin(hold::hold(run, mismatch)).await,
+        end => Ok(end),
+    };
+    if let End::Failed(error) = &end
+        && matches!(error.service_failure(), Some(ServiceFailure::Down(_)))
+        && Box::pin(give_on::give_back(run)).await
+    {
+        return End::Skipped;
+    }
     // A conversation that the work has not taken stays in memory for the next turn.
     match (found.into_live(), &end) {
         (Some(live), End::Done) => held.put(live),
@@ -48,6 +59,7 @@ async fn work(
         Kind::Message => Inbound::new(run, batch).handle(found).await,
         Kind::Timer(wait) => Box::pin(wake::timer(run, wait, found, held)).await,
         Kind::Deadline => Box::pin(wake::deadline(run, found)).await,
+        Kind::Command => Box::pin(command::execute(run, found)).await,
         Kind::Signal => Box::pin(wake::signal(run, found)).await,
         Kind::Enter => Box::pin(enter::enter(run, found.take())).await,
         Kind::Handoff => Box::pin(handoff::changed(run, found)).await,
@@ -75,6 +87,8 @@ fn read_overrides(run: &TurnRun) -> Result<(), RuntimeError> {
         Err(_) if run.scope.journaled().is_none() => {}
         // These turns run none of the author's code.
         Err(_) if matches!(run.scope.kind, Kind::Post | Kind::Forget | Kind::Stop) => {}
+        // An operator gets the error at once, and can end a conversation while its handler is down.
+        Err(_) if run.scope.kind == Kind::Command => {}
         Err(down) => {
             let (route, source) = ("overrides".to_owned(), std::sync::Arc::new(down));
             let (chat, attempt) = (run.chat(), run.attempt);
@@ -111,16 +125,33 @@ async fn look(run: &TurnRun, held: &mut Held) -> Result<OpenConversation, Runtim
             let has_deadline = live.deadline_ms().is_some();
             live.core.with_signals(|pending| run.scope.found_waits(has_deadline, pending));
         }
+        if let Some(Ok(paged)) =
+            row.filter(|_| live.core.has_pages()).map(|row| Checkpoint::decode(&row.value))
+        {
+            stored::found_pages(&run.scope, &paged);
+        }
+        let name = live.core.name(live.flow.plan.name);
+        run.scope.waits.lock().conversation = Some((name, first_id(&live.core.id).to_owned()));
         return Ok(OpenConversation::Memory(live));
     }
     Ok(match row.map(|row| Checkpoint::decode(&row.value)) {
         None => OpenConversation::Nothing,
         Some(Ok(mut checkpoint)) => {
+            if !checkpoint.pages.is_empty() {
+                Box::pin(stored::load_pages(&run.scope, &mut checkpoint, run.scope.reader()))
+                    .await?;
+            }
+            let id = first_id(&checkpoint.conversation).to_owned();
+            run.scope.waits.lock().conversation = Some((checkpoint.name().to_owned(), id));
+            run.scope.waits.lock().held_since_ms =
+                checkpoint.held.as_ref().map(|hold| hold.since_ms);
             if let Some(log) = &mut checkpoint.log {
                 log.note_message(&run.scope.message().id);
             }
             // A checkpoint in the middle of a step does not show the deadline of the wait before it.
-            let has_deadline = checkpoint.deadline_ms().is_some() || checkpoint.waits.is_none();
+            let has_deadline = checkpoint.deadline_ms().is_some()
+                || checkpoint.waits.is_none()
+                || checkpoint.held.is_some();
             let pending = checkpoint.log.as_ref().map_or(&[][..], |log| &log.signals);
             run.scope.found_waits(has_deadline, pending);
             OpenConversation::Stored(Box::new(checkpoint))

@@ -17,8 +17,8 @@ use super::run_step::{Early, Flush, Wants};
 use super::runtime::Runtime;
 use super::scope::{Scope, Stored};
 use super::state::TurnRun;
+use super::{leftovers, stored};
 use crate::bot::chat_state::{self, StateHost};
-use crate::bot::conversation::checkpoint;
 use crate::bot::conversation::checkpoint::{Checkpoint, Keeping, Stub, Writing};
 use crate::bot::conversation::core::{Core, MidStep};
 use crate::bot::conversation::flow::AnyFlow;
@@ -101,7 +101,7 @@ impl Progress {
 
     /// The write of the conversation's row, as it stands. `ticket`: the message at work, where this
     /// write does not acknowledge it.
-    pub(crate) fn put(&self, midway: bool) -> Result<Op, String> {
+    pub(crate) fn put(&self, midway: bool) -> Result<Vec<Op>, String> {
         self.put_as(midway, |checkpoint| checkpoint)
     }
 
@@ -109,7 +109,7 @@ impl Progress {
         &self,
         midway: bool,
         change: impl FnOnce(Checkpoint) -> Checkpoint,
-    ) -> Result<Op, String> {
+    ) -> Result<Vec<Op>, String> {
         let keeping = self.runtime.keeping(&self.flow, &self.core);
         let writing = Writing {
             keeping,
@@ -119,11 +119,10 @@ impl Progress {
             initial: self.initial.as_ref(),
             cause: self.scope.wait_message_id().filter(|_| midway),
         };
-        let value = change(Checkpoint::of(&self.flow, &self.core, &writing)?).encode()?;
+        let checkpoint = change(Checkpoint::of(&self.flow, &self.core, &writing)?);
         let expires = keeping == Keeping::Ephemeral && !self.scope.handoff().pauses();
         let ttl_ms = expires.then(|| self.runtime.ttl_ms(&self.flow, &self.core));
-        let row = checkpoint::row(self.scope.chat());
-        Ok(Op::Put { row, value, expect: self.scope.expect(), ttl_ms })
+        stored::put(&self.scope, checkpoint, self.core.has_pages(), ttl_ms)
     }
 
     /// Writes the entry of a step before anything of it runs (guarantee C5).
@@ -142,7 +141,7 @@ impl Progress {
             return;
         }
         let written = match self.put_as(false, Checkpoint::asking_again) {
-            Ok(put) => self.scope.commit_said(vec![put], &[]).await.map_err(|e| e.to_string()),
+            Ok(put) => self.scope.commit_said(put, &[]).await.map_err(|e| e.to_string()),
             Err(why) => Err(why),
         };
         if let Err(why) = written {
@@ -155,13 +154,21 @@ impl Progress {
     }
 
     async fn commit(self: Arc<Self>) -> Result<(), LostReason> {
+        let calls = std::mem::take(&mut *self.scope.calls.awaiting_checkpoint.lock());
+        if !calls.is_empty() && self.refused.swap(false, Ordering::AcqRel) {
+            *self.stored.lock() = None;
+        }
         let now = self.unwritten().filter(|_| self.is_checkpointed());
         // Marked first: what cannot be written now is not tried again at every wait.
         if let Some(now) = now {
             *self.stored.lock() = Some(now);
         }
         let put = match now.map(|_| self.put(true)) {
-            Some(Ok(put)) => Some(put),
+            Some(Ok(put)) => {
+                // This checkpoint may be the first one without these signals.
+                self.scope.discard_unclaimed_signals(Some(&self.core));
+                Some([put, leftovers::of_inputs(&self.scope)].concat())
+            }
             Some(Err(why)) => {
                 tracing::warn!(
                     chat = %self.scope.shown(), %why,
@@ -181,13 +188,17 @@ impl Progress {
         // A retry from this checkpoint skips the code that has set this state.
         let state = now.filter(|_| puts && self.runtime.mode.is_fenced());
         let state = state.and_then(|place| self.scope.staged().before(place));
-        let writes =
-            put.into_iter().chain(state.map(|json| chat_state::put(self.scope.chat(), json)));
+        let writes = put
+            .into_iter()
+            .flatten()
+            .chain(state.map(|json| chat_state::put(self.scope.chat(), json)));
         match self.scope.commit_said(writes.collect(), &said).await {
             Ok(revisions) => {
                 if let Some(revision) = revisions.first().filter(|_| puts) {
                     self.scope.set_stored(Stored::Known(Some(*revision)));
                 }
+                // A call may have been canceled while it waited.
+                calls.into_iter().for_each(|call| call.send(()).unwrap_or_default());
                 Ok(())
             }
             Err(CommitError::Fenced { .. } | CommitError::Superseded { .. }) => {
@@ -221,6 +232,9 @@ impl Progress {
 
 impl Early for Progress {
     fn wants(&self) -> Wants {
+        if !self.scope.calls.awaiting_checkpoint.lock().is_empty() {
+            return Wants::Now;
+        }
         if self.refused.load(Ordering::Acquire) && self.scope.is_holding() {
             return Wants::Nothing;
         }

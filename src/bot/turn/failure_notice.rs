@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::runtime::Runtime;
+use crate::bot::conversation::operator::COMMAND_ID_PREFIX;
 use crate::bot::delivery::priority::OF_FAILURE;
 use crate::bot::delivery::send::back_off;
 use crate::bot::error::RuntimeError;
@@ -16,7 +17,9 @@ const TELL_TRIES_MAX: u32 = 5;
 /// is said once. What is said of a failure itself is not told of when it fails.
 pub(crate) fn tell_of_failure(runtime: &Arc<Runtime>, chat: &str, ticket: TicketId, message: &str) {
     let (content, chat) = (runtime.failure_message(), chat.parse::<ChatKey>().ok());
-    let Some((content, chat)) = content.zip(chat).filter(|_| !message.starts_with(OF_FAILURE))
+    let Some((content, chat)) = content
+        .zip(chat)
+        .filter(|_| !message.starts_with(OF_FAILURE) && !message.starts_with(COMMAND_ID_PREFIX))
     else {
         return;
     };

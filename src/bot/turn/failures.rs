@@ -6,11 +6,9 @@
 //! The reply or the conversation may exist only in another replica's memory. The message is then
 //! passed from replica to replica, and only the last one to receive it acts on it.
 
-use std::time::Duration;
-
 use serde::Deserialize;
 
-use super::give_on::{Given as Passed, give_on};
+use super::give_on::offer;
 use super::people::with_person;
 use super::replay::Restored;
 use super::state::{End, Exit, OpenConversation, TurnRun};
@@ -41,7 +39,7 @@ pub(super) async fn reply_failed(run: &TurnRun, found: &mut OpenConversation) ->
         }
         Subject::Reported { reply } => {
             if waits_elsewhere(stored, &reply) {
-                pass_on(run).await?;
+                offer(run).await?;
             }
             Some(reply)
         }
@@ -68,7 +66,7 @@ async fn report_late(
         None => find_in_memory(run, &sent).await?,
     };
     let Some(reply) = reply else {
-        pass_on(run).await?;
+        offer(run).await?;
         let error = RuntimeError::UnknownReplyFailed {
             chat: run.chat(),
             sent: sent.0,
@@ -79,7 +77,7 @@ async fn report_late(
     };
     let is_elsewhere = waits_elsewhere(stored, &reply.id);
     if is_elsewhere && is_retained {
-        pass_on(run).await?;
+        offer(run).await?;
     }
     // Other replicas cannot find a reply that is only in this one's memory, so they need its id.
     let forwards = reply.chat != *chat || is_elsewhere && !is_retained;
@@ -118,14 +116,6 @@ async fn store_undelivered(
     };
     services.events.error(Some(chat), error);
     Ok(())
-}
-
-/// Ends the turn by passing the message to a replica that has not seen it, if there is one.
-async fn pass_on(run: &TurnRun) -> Exit<()> {
-    match give_on(run, Duration::ZERO).await? {
-        Passed::Away => Err(End::Skipped),
-        Passed::Here { .. } => Ok(()),
-    }
 }
 
 /// Makes the open question return `error` if `reply` is a part of it.

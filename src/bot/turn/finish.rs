@@ -97,6 +97,7 @@ impl Finisher<'_> {
             }
             (End::Waits(live), _) => Some(After::Waits(live)),
             (End::Stopped(live), _) => Some(After::Same(live)),
+            (End::Mismatch(_), _) => unreachable!("`dispatch` handles a mismatch"),
             _ => Some(After::Over),
         })
     }

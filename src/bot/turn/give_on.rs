@@ -59,6 +59,7 @@ pub(crate) enum Given {
 pub(super) async fn if_unknown(run: &TurnRun, found: &mut OpenConversation, ctx: &Ctx) -> Exit<()> {
     let lost = match &*found {
         OpenConversation::Nothing | OpenConversation::Memory(_) => return Ok(()),
+        _ if found.is_held() => return Ok(()),
         OpenConversation::Garbage(_) => ("?".to_owned(), Interruption::Undecodable),
         OpenConversation::Stored(checkpoint) => match run.revive(checkpoint, ctx) {
             Err((reason, _)) if checkpoint.stub.is_none() => (checkpoint.flow.clone(), reason),
@@ -67,7 +68,8 @@ pub(super) async fn if_unknown(run: &TurnRun, found: &mut OpenConversation, ctx:
     };
     let given = Box::pin(give_on(run, PATIENCE)).await.map_err(End::NotRun)?;
     let Given::Here { waited } = given else { return Err(End::Skipped) };
-    if !waited || !matches!(run.runtime.handover.fallback, Fallback::Drop) {
+    let is_held = matches!(found, OpenConversation::Stored(stored) if run.must_hold(stored));
+    if !waited || is_held || !matches!(run.runtime.handover.fallback, Fallback::Drop) {
         return Ok(());
     }
     // Who was kept waiting is told, and does not hear an answer to something else.
@@ -111,6 +113,26 @@ pub(super) async fn give_on(run: &TurnRun, patience: Duration) -> Result<Given, 
         }
         looked.waited_ms += (run.runtime.clock.now() - began).as_millis() as u64;
     }
+}
+
+/// Ends the turn if another replica has yet to try the message, because its code may match the conversation.
+pub(super) async fn offer(run: &TurnRun) -> Exit<()> {
+    match give_on(run, Duration::ZERO).await? {
+        Given::Away => Err(End::Skipped),
+        Given::Here { .. } => Ok(()),
+    }
+}
+
+/// Returns a message that was passed to this replica, whose handler is down. Returns `true` if it has done so.
+pub(super) async fn give_back(run: &TurnRun) -> bool {
+    let (turn, row) = (run.scope.turn(), ROUTING.of(run.scope.chat()));
+    let Ok(mut looked) = load(run, &row).await else { return false };
+    let Some(&first) = looked.by.first().filter(|_| !looked.by.contains(&turn.incarnation()))
+    else {
+        return false;
+    };
+    looked.by.push(turn.incarnation());
+    note(run, &row, &looked).await.is_ok() && run.runtime.coordinator.reassign(turn, first).await
 }
 
 async fn load(run: &TurnRun, row: &RowKey) -> Result<Looked, RuntimeError> {

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use super::cleanup;
 use super::give_on::{Given, give_on};
 use super::replay::Restored;
 use super::state::{End, Exit, OpenConversation, TurnRun};
@@ -73,10 +74,13 @@ async fn resume(run: &TurnRun, found: OpenConversation) -> Result<End, CommitErr
     // A question that is sent ends the pause. If this replica cannot send it, the pause remains.
     let can_send = run.runtime.provider(&run.scope.chat().channel).is_some();
     // A sleep or a wait for a signal has no question to repeat.
-    if found.is_busy() {
+    if found.is_busy() || found.is_held() {
         handoff.end_pause().await?;
     }
     match found {
+        OpenConversation::Stored(stored) if stored.held.is_some() => {
+            run.scope.write_at_end(Op::set_deadline(run.scope.chat(), run.runtime.store.now_ms()));
+        }
         OpenConversation::Memory(live) => return Ok(resume_question(run, live).await),
         OpenConversation::Stored(stored) if can_send && run.revive(&stored, &ctx).is_ok() => {
             return Ok(resume_stored_question(run, *stored, &mut ctx).await);
@@ -121,19 +125,17 @@ pub(super) async fn end_pause_for(
 /// can cancel the conversation, but it is not an answer. Returns the conversation if it has no such question.
 pub(super) async fn first_message(
     run: &TurnRun,
-    found: OpenConversation,
+    mut found: OpenConversation,
     ctx: &mut Ctx,
 ) -> Exit<OpenConversation> {
+    cleanup::cancel(run, &mut found, ctx).await?;
     match found {
-        OpenConversation::Memory(live) => {
-            let end = run.cancelled(&live.flow.options(&live.core), &live.core.id, ctx).await;
-            end.map_or(Ok(()), Err)?;
-            Err(resume_question(run, live).await)
-        }
+        OpenConversation::Memory(live) => Err(resume_question(run, live).await),
         OpenConversation::Stored(stored)
-            if !run.is_its(&stored) && run.revive(&stored, ctx).is_ok() =>
+            if stored.held.is_none()
+                && !run.is_its(&stored)
+                && run.revive(&stored, ctx).is_ok() =>
         {
-            run.cancelled_stored(&stored, ctx).await.map_or(Ok(()), Err)?;
             Err(resume_stored_question(run, *stored, ctx).await)
         }
         found => Ok(found),

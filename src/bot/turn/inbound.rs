@@ -5,12 +5,12 @@ use tracing::Span;
 use super::gather::{Batch, Next};
 use super::state::{End, Exit, OpenConversation, TurnRun};
 use super::taps::{Tapped, find_route, flow_word};
-use super::{addressing, fragments, give_on, handoff, people};
+use super::{addressing, cleanup, fragments, give_on, handoff, hold, late, leftovers, people};
+use crate::bot::answers::ConversationNotices;
 use crate::bot::chat_state::StateHost;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::flow::FlowOptions;
 use crate::bot::delivery::record::OWN_KINDS;
-use crate::bot::error::ConvoError;
 use crate::bot::events::Event;
 use crate::bot::hooks::Pass;
 use crate::bot::route::Routed;
@@ -82,6 +82,9 @@ impl<'a> Inbound<'a> {
         if let Some(routed) = people::with_person(run).await? {
             return Box::pin(self.during_handoff(found, routed)).await;
         }
+        if found.is_held() && run.scope.retried.is_none() {
+            Box::pin(hold::cancel(run, found, &self.ctx)).await?;
+        }
         if self.tap.as_ref().is_some_and(|tap| tap.is_stray(found)) {
             return Box::pin(self.stray_tap(found)).await;
         }
@@ -111,24 +114,36 @@ impl<'a> Inbound<'a> {
         if was_paused {
             *found = Box::pin(handoff::first_message(run, found.take(), &mut self.ctx)).await?;
         }
-        self.answer(found.take()).await
+        self.answer(found).await
     }
 
     /// Gives the message to the conversation.
-    async fn answer(&mut self, found: OpenConversation) -> Exit {
+    async fn answer(&mut self, found: &mut OpenConversation) -> Exit {
         let (run, ctx) = (self.run, &mut self.ctx);
-        match found {
+        // A queued cancel word always counts, but a retried one may belong to an earlier conversation.
+        if run.scope.retried.is_some() {
+            late::reject_outdated(run, found, ctx)?;
+        }
+        cleanup::cancel(run, found, ctx).await?;
+        late::reject_outdated(run, found, ctx)?;
+        run.scope.waits.lock().answer = Some(ctx.heard());
+        match found.take() {
             OpenConversation::Nothing => Ok(End::Unanswered),
             OpenConversation::Memory(live) if live.core.is_busy() => {
                 let (flow, core) = (live.flow.clone(), live.core.clone());
-                Box::pin(self.while_busy(&flow.options(&core), &core.id, Some(live))).await
+                Box::pin(self.while_busy(&flow.options(&core), Some(live))).await
             }
             OpenConversation::Memory(live) => Ok(run.answered(live, ctx).await),
             OpenConversation::Stored(stored)
-                if stored.is_busy() && run.revive(&stored, ctx).is_ok() =>
+                if stored.is_busy()
+                    && (stored.held.is_some() || run.revive(&stored, ctx).is_ok()) =>
             {
-                let options = run.runtime.flows[stored.flow.as_str()].options_for(&stored.state);
-                Box::pin(self.while_busy(&options, &stored.conversation, None)).await
+                Box::pin(self.while_busy(&run.options_of(&stored), None)).await
+            }
+            OpenConversation::Stored(stored)
+                if stored.held.is_some() || run.is_stalled(&stored) =>
+            {
+                Box::pin(hold::answer(run, *stored, ctx)).await
             }
             OpenConversation::Stored(stored) => Ok(Box::pin(run.resume(*stored, ctx)).await),
             OpenConversation::Garbage(why) => Ok(Box::pin(run.garbage(why, ctx)).await),
@@ -138,6 +153,7 @@ impl<'a> Inbound<'a> {
     /// Gives the message to the handler of its route.
     async fn route(&mut self) -> Exit {
         let (run, message) = (self.run, self.run.scope.message());
+        self.ctx.sees_conversation = false;
         if message.kind.starts_with(OWN_KINDS) {
             // Only a later release knows this kind.
             return Ok(End::Over);
@@ -169,6 +185,9 @@ impl<'a> Inbound<'a> {
 
     /// Runs a route that works during a conversation, and then repeats the open question.
     async fn aside(&mut self, found: &mut OpenConversation, routed: &Routed) -> Exit {
+        if !self.use_button().await? {
+            return Ok(found.unchanged());
+        }
         let scope = &self.run.scope;
         self.run_handler(routed).await?;
         self.enter_if_requested(found).await?;
@@ -197,7 +216,7 @@ impl<'a> Inbound<'a> {
             }
             if let Some(word) = flow_word(run, found, ctx) {
                 ctx.set_text(word);
-                return self.answer(found.take()).await;
+                return self.answer(found).await;
             }
             let is_menu = *tap.shown_by() == ShownBy::Menu;
             match find_route(ctx, |message| routes.find(message, false)) {
@@ -213,16 +232,9 @@ impl<'a> Inbound<'a> {
         Ok(found.unchanged())
     }
 
-    /// Handles the message while the conversation `id` sleeps or waits for a signal (guarantee DT4). Unless the message
-    /// cancels the conversation, it goes to the routes, and the wait continues.
-    async fn while_busy(&mut self, flow: &FlowOptions, id: &str, live: Option<Box<Live>>) -> Exit {
+    /// Gives the message to the routes while the conversation sleeps or waits for a signal (guarantee DT4).
+    async fn while_busy(&mut self, flow: &FlowOptions, live: Option<Box<Live>>) -> Exit {
         let run = self.run;
-        if let Some(end) = run.cancelled(flow, id, &self.ctx).await {
-            if let Some(live) = live {
-                run.let_go(live, ConvoError::Cancelled).await;
-            }
-            return Ok(end);
-        }
         let routed = find_route(&mut self.ctx, |message| run.runtime.routes.find(message, false));
         match routed.filter(|routed| flow.busy_text.is_none() || !routed.is_fallback()) {
             Some(routed) => {
@@ -233,21 +245,35 @@ impl<'a> Inbound<'a> {
                 let (key, flow) = (run.chat(), entering.flow.to_owned());
                 run.runtime.events.emit(Event::NotEntered { key, flow });
             }
-            None if flow.busy_text.is_none() => run.report_unhandled(flow.name),
+            None if flow.busy_text.is_none() => {
+                run.report_unhandled(flow.name);
+                return Ok(End::Stopped(live));
+            }
             None => {}
         }
-        if let Some(text) = flow.busy_text.as_deref() {
-            run.scope.notify("busy", text.into()).await?;
-        }
+        let (lang, is_held) = (self.ctx.lang(), run.scope.waits.lock().held_since_ms.is_some());
+        let text = is_held.then(|| hold::notice(run, lang)).or_else(|| flow.busy_text.clone());
+        run.scope
+            .notify("busy", text.as_deref().unwrap_or(ConversationNotices::of(lang).busy).into())
+            .await?;
         Ok(End::Stopped(live))
     }
 
     /// Runs the handler unless the message joins a later batch. Returns `true` if the handler has run.
     async fn gather_and_handle(&mut self, routed: &Routed) -> Exit<bool> {
+        if !self.use_button().await? {
+            return Ok(false);
+        }
         match self.batch.gather(self.run, routed, &self.ctx).await? {
             Next::Handle => self.run_handler(routed).await.map(|()| true),
             Next::Skip => Ok(false),
         }
+    }
+
+    /// Returns `false` if the message is a further tap on a single-use button.
+    async fn use_button(&mut self) -> Exit<bool> {
+        let Some(tap) = &self.tap else { return Ok(true) };
+        Ok(Box::pin(tap.use_button(&self.ctx)).await?)
     }
 
     async fn run_handler(&mut self, routed: &Routed) -> Exit<()> {
@@ -268,6 +294,13 @@ impl<'a> Inbound<'a> {
     /// Ends the turn with the conversation that the handler has entered, if any. It replaces `found`.
     async fn enter_if_requested(&mut self, found: &mut OpenConversation) -> Exit<()> {
         let Some(entering) = self.ctx.take_entering() else { return Ok(()) };
+        if found.is_held() {
+            Box::pin(leftovers::abandon(
+                &self.run.scope,
+                "another flow replaced the held conversation",
+            ))
+            .await?;
+        }
         let _replaced = found.take();
         Err(self.run.enter(entering, &self.ctx).await)
     }

@@ -1,5 +1,6 @@
 //! The kinds of turn.
 
+use crate::bot::conversation::operator::COMMAND_ID_PREFIX;
 use crate::bot::delivery::failures::KIND_FAILURE;
 use crate::bot::delivery::record;
 use crate::store::KIND_DEADLINE;
@@ -13,6 +14,8 @@ pub(crate) enum Kind {
     /// The in-memory timer of the wait with this number.
     Timer(u64),
     Deadline,
+    /// An operator's command to the conversation.
+    Command,
     Signal,
     Post,
     Enter,
@@ -26,6 +29,7 @@ pub(crate) enum Kind {
 impl Kind {
     pub(super) fn of(message: &Message) -> Self {
         match message.kind.as_str() {
+            KIND_DEADLINE if message.id.starts_with(COMMAND_ID_PREFIX) => Self::Command,
             KIND_DEADLINE => Self::Deadline,
             record::KIND_SIGNAL => Self::Signal,
             record::KIND_POST => Self::Post,

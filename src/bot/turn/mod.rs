@@ -32,7 +32,13 @@
 //! | `stop` | finds and consumes the stops that wait behind a turn |
 //! | `recent` | stores what `taps` and `fragments` need to know about earlier messages |
 //! | `handoff` | pauses a conversation for a human handoff, and resumes it |
-//! | `replay` | replays a step's log up to its wait, and rewinds a step that has diverged |
+//! | `replay` | replays a step's log up to its wait, and decides what happens to a step that has diverged |
+//! | `hold` | holds a conversation that its code cannot continue, and resumes it |
+//! | `late` | messages that are older than their question, and timeouts that a dead letter precedes |
+//! | `cleanup` | runs the cleanup code of a conversation that is canceled or times out |
+//! | `command` | ends, restarts or checks a conversation for an operator |
+//! | `leftovers` | stores the calls, signals and messages that a conversation could not use |
+//! | `stored` | reads and writes a checkpoint together with its pages |
 //! | `wake` | handles a timer, a deadline or a signal |
 //! | `converse` | feeds, cancels and switches conversations |
 //! | `failures` | reports a failed reply, and interrupts the question that it contained |
@@ -53,6 +59,8 @@
 
 mod addressing;
 mod calls;
+mod cleanup;
+mod command;
 pub(crate) mod commit;
 pub(crate) mod converse;
 mod convo_context;
@@ -68,9 +76,12 @@ mod fragments;
 mod gather;
 pub(crate) mod give_on;
 pub(crate) mod handoff;
+mod hold;
 mod inbound;
 pub(crate) mod interrupted;
 mod kind;
+mod late;
+mod leftovers;
 pub(crate) mod outages;
 pub(crate) mod people;
 pub(crate) mod postpone;
@@ -83,6 +94,7 @@ pub(crate) mod scope;
 pub(crate) mod state;
 pub(crate) mod step_timer;
 pub(crate) mod stop;
+mod stored;
 pub(crate) mod stream;
 mod taps;
 pub(crate) mod timers;

@@ -1,14 +1,19 @@
-//! Replays a step's log up to its wait (guarantee DA1), and rewinds a step whose replay has diverged (DA2).
+//! Replays a step's log up to its wait (guarantee DA1), and decides what happens to a step that has diverged: it
+//! is rewound (DA2) unless that would leave a started call or a signal behind (CH2).
 
-use super::state::{End, Fresh, OpenConversation, TurnRun};
+use super::state::{End, Exit, Fresh, Mismatch, OpenConversation, TurnRun};
+use super::{give_on, late, leftovers};
+use crate::bot::calls::matching;
+use crate::bot::calls::tally::Halt;
+use crate::bot::chat_state::StagedState;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::code::StartPoint;
 use crate::bot::conversation::core::{Core, Replay};
 use crate::bot::conversation::identity::{CHANGES_MAX, Changed};
-use crate::bot::conversation::log::{Mark, OUTCOME_BYTES_MAX, OUTCOMES_MAX, Outcome, Signal};
+use crate::bot::conversation::log::{Awaited, Log, Mark, Outcome};
 use crate::bot::conversation::recorder::Goal;
-use crate::bot::error::{RuntimeError, SignalError};
+use crate::bot::error::RuntimeError;
 use crate::bot::events::{Event, HandoverOutcome};
 use crate::bot::services::live_chats::Live;
 
@@ -41,7 +46,7 @@ impl TurnRun {
     /// Repeats the open question. Its earlier buttons stay valid.
     pub(super) async fn repeat_question(&self, found: OpenConversation, ctx: &mut Ctx) -> End {
         let found = match found {
-            found if found.is_busy() => return End::Stopped(found.into_live()),
+            found if found.is_busy() || found.is_held() => return End::Stopped(found.into_live()),
             OpenConversation::Stored(stored) if stored.is_replayable() => {
                 match Box::pin(self.restore_stored(&stored, ctx)).await {
                     Restored::AtWait(live) => OpenConversation::Memory(live),
@@ -63,7 +68,7 @@ impl TurnRun {
     }
 
     /// Ends a conversation whose question differs in every replay, because the user could never get past it (DA10).
-    pub(super) async fn end_if_unstable(&self, flow: &str, core: &Core) -> Option<End> {
+    async fn end_if_unstable(&self, flow: &str, core: &Core) -> Option<End> {
         let Changed { question, times } = core.changed()?;
         let (stand, number) = (core.stand(), question.saturating_add(1));
         if times < CHANGES_MAX || number != stand.questions {
@@ -77,68 +82,158 @@ impl TurnRun {
             );
             return None;
         }
-        let notice = || self.runtime.handover.notice(self.scope.message().lang.as_deref()).into();
-        if let Err(error) =
-            self.scope.notify("failed", self.runtime.failure_message().unwrap_or_else(notice)).await
-        {
-            self.scope.report(error);
-        }
         let why = format!(
             "question {number} differed from the one that the user saw {times} times in a row, so \
              the conversation has ended; give the question an `id` (and `about`, if its numbers \
              vary), or compute its text with `once`"
         );
-        Some(End::FailedForGood(self.step_error(flow, stand.step, why.into())))
+        Some(self.abort(self.step_error(flow, stand.step, why.into())).await)
     }
 
-    /// Starts a diverged step again, with only the outcomes that matched.
-    pub(super) fn rewound(&self, live: &Live) -> Result<Box<Live>, RuntimeError> {
-        let (flow, stand) = (live.flow.plan.name, live.core.stand());
-        let failed = |why: String| self.step_error(flow, stand.step, why.into());
-        let (mut log, mut dropped) = live.core.take_matched();
-        let count = dropped.iter().filter(|outcome| outcome.is_answer()).count();
-        // A signal after a dropped answer may approve that answer, and must not approve the next one.
-        let first_answer = dropped.iter().position(Outcome::is_answer).unwrap_or(dropped.len());
-        let received = dropped.split_off(first_answer).into_iter().filter_map(Outcome::into_signal);
-        let pending = if count > 0 { std::mem::take(&mut log.signals) } else { Vec::new() };
-        for Signal { id, name, .. } in received.chain(pending) {
-            let why = "it may refer to an answer that was dropped; send it again".to_owned();
-            self.scope.signal_taken(&id, Some(SignalError::Invalid { name, why }));
+    /// Ends a conversation that can never continue, and notifies the user.
+    pub(super) async fn abort(&self, error: RuntimeError) -> End {
+        if let Err(end) = leftovers::abandon(&self.scope, &error.to_string()).await {
+            return end;
         }
-        log.signals.splice(0..0, dropped.into_iter().filter_map(Outcome::into_signal));
-        self.handover(flow, HandoverOutcome::Restarted);
-        if count > 0 {
-            let (key, flow, step) = (self.chat(), flow.to_owned(), stand.step.to_owned());
-            self.runtime.events.emit(Event::AnswersDropped { key, flow, step, count });
-        }
-        let goal = (!log.outcomes.is_empty()).then(|| Goal::Mark(Mark::default()));
-        let replay = goal.as_ref().map(|_| Replay { sends: 0, tries: 0 });
-        // A new visit has new reply ids, so the outbox does not ignore a question that is asked again.
-        let fresh = Fresh::new(&live.core.id, stand.visit);
-        let fresh = Fresh { trail: live.core.trail(), log, goal, ..fresh };
-        let state = stand.state.clone().map_err(failed)?;
-        let from = StartPoint::Checkpoint { step: stand.step.to_owned(), state, same: true };
-        let next = self.live(&live.flow, fresh, replay, from, live.initial.clone());
-        let mut next =
-            next.map_err(|why| failed(format!("failed to restart the step: {why:?}")))?;
-        next.row = live.row;
-        next.core.set_changed(live.core.changed());
-        next.core.calls.set(live.core.calls.mark(), true);
-        Ok(next)
+        let notice = || self.runtime.handover.notice(self.scope.message().lang.as_deref()).into();
+        let content = self.runtime.failure_message().unwrap_or_else(notice);
+        self.scope.notify("failed", content).await.unwrap_or_else(|error| self.scope.report(error));
+        End::FailedForGood(error)
     }
 
-    /// Reports the signals and outcomes that the turn's commit has not stored. `live` is the conversation after it.
-    pub(super) fn report_losses(&self, live: Option<&Live>) {
-        self.scope.report_unclaimed_signals(live.map(|live| &*live.core));
-        if let Some(live) = live.filter(|live| live.core.take_overflow()) {
-            let error = RuntimeError::StepTooLong {
-                chat: self.chat(),
-                flow: live.flow.plan.name.to_owned(),
-                step: live.core.step().0.to_owned(),
-                max: OUTCOMES_MAX,
-                bytes_max: OUTCOME_BYTES_MAX,
-            };
-            self.scope.report(error);
+    /// Drops the uncommitted replies with these ids, and the staged state, because a later turn runs their code again.
+    pub(super) fn drop_step_effects(&self, is_own: impl Fn(&str) -> bool, has_state: bool) {
+        let mut effects = self.scope.effects.lock();
+        effects.replies.retain(|reply| !is_own(&reply.id));
+        if has_state {
+            effects.state = StagedState::default();
         }
     }
+}
+
+/// Returns the run that follows one that was halted or has diverged, or ends the turn.
+pub(super) async fn rerun(run: &TurnRun, live: Box<Live>) -> Exit<Box<Live>> {
+    let (core, flow) = (live.core.clone(), live.flow.plan.name);
+    let mismatch = match core.calls.halt() {
+        Some(Halt::Outdated) => {
+            let (log, _) = core.take_matched();
+            let (visit, mark) = (core.step().1.saturating_sub(1), log.mark.unwrap_or_default());
+            let mut next = restarted(run, &live, log, visit, mark)?;
+            next.core.has_come_at(core.came_at());
+            next.stored = live.stored;
+            return Ok(next);
+        }
+        Some(Halt::Mismatch(why)) => Mismatch::Binding(why),
+        Some(Halt::Unrecorded(call)) => Mismatch::Unrecorded(call),
+        None => {
+            let goal = core.replay_goal();
+            let (log, dropped) = core.take_matched();
+            let difference =
+                difference(&log, dropped.first().map(|next| &next.awaited).or(goal.as_ref()));
+            let bond = bond(run, &core, &log, &dropped, goal).filter(|_| core.is_logged());
+            let bond = bond.map(|bond| format!("{difference}, but {bond}; deploy the previous code, or pass a reworded question's old text as `formerly`"));
+            let forbids_rewind = run.scope.waits.lock().forbids_rewind;
+            match changed_error(&core).or(bond) {
+                Some(why) => Mismatch::Binding(why),
+                None if forbids_rewind => Mismatch::Rewindable(difference),
+                None => {
+                    give_on::offer(run).await?;
+                    run.end_if_unstable(flow, &core).await.map_or(Ok(()), Err)?;
+                    late::outdate_queue(run).await?;
+                    report_dropped(run, flow, &core, &dropped);
+                    // A new visit has new reply ids, so the outbox does not ignore a question that is asked again.
+                    return Ok(restarted(run, &live, log, core.step().1, Mark::default())?);
+                }
+            }
+        }
+    };
+    if !core.is_replaying() {
+        let own = format!("/{}/{}.", core.id, core.step().0);
+        run.drop_step_effects(|id| id.contains(&own), true);
+    }
+    Err(End::Mismatch(mismatch))
+}
+
+/// Describes the stored wait that the code has not repeated.
+fn difference(matched: &Log, expected: Option<&Awaited>) -> String {
+    let number = matched.outcomes.iter().filter(|one| one.awaited.is_question()).count() + 1;
+    match expected {
+        Some(Awaited::Signal(name)) => format!("the wait for signal {name:?} has changed"),
+        Some(Awaited::Sleep) => "a sleep has changed".to_owned(),
+        Some(Awaited::Question(_)) | None => {
+            format!("question {number} differs from the one that the user saw")
+        }
+    }
+}
+
+/// Describes the call or signal that depends on the part of the history that the code has left.
+fn bond(
+    run: &TurnRun,
+    core: &Core,
+    log: &Log,
+    dropped: &[Outcome],
+    goal: Option<Awaited>,
+) -> Option<String> {
+    let (records, position) =
+        (run.scope.calls.records_of(&core.calls.owner(&core.id, core.step().0)), core.position());
+    if let Some(record) = core.calls.with_tally(|tally| matching::beyond(&records, tally, position))
+    {
+        let kind = if record.is_update() { "the update of" } else { "call" };
+        return Some(format!("{kind} {:?} has started", record.name));
+    }
+    match (dropped.iter().filter_map(Outcome::signal).chain(&log.signals).next(), goal) {
+        (Some(signal), _) => Some(format!("signal {:?} has arrived", signal.name)),
+        (None, Some(Awaited::Signal(name))) if dropped.iter().any(Outcome::is_answer) => {
+            Some(format!("signal {name:?} is expected for the stored answers"))
+        }
+        _ => None,
+    }
+}
+
+/// Returns the explanation if a replay has gone wrong right after it returned a call's error as another type.
+pub(super) fn changed_error(core: &Core) -> Option<String> {
+    let (name, after) = core.calls.tally()?.lock().inexact.clone()?;
+    (core.is_replaying() && after == core.position()).then(|| {
+        format!(
+            "the code took another path after the replayed error of call {name:?}, whose type \
+             cannot be rebuilt; declare that type, and also catch `OperationError` (in Rust, \
+             `CallError::FailedBefore`) for the open conversations"
+        )
+    })
+}
+
+fn report_dropped(run: &TurnRun, flow: &str, core: &Core, dropped: &[Outcome]) {
+    run.handover(flow, HandoverOutcome::Restarted);
+    let count = dropped.iter().filter(|outcome| outcome.is_answer()).count();
+    if count > 0 {
+        let (key, flow, step) = (run.chat(), flow.to_owned(), core.step().0.to_owned());
+        run.runtime.events.emit(Event::AnswersDropped { key, flow, step, count });
+    }
+    for answer in dropped.iter().filter_map(Outcome::message) {
+        run.scope.keep_message(answer, "the questions of these answers have changed");
+    }
+}
+
+/// Starts the step again. It replays `log` silently, and continues from `mark` in the visit that follows `visit`.
+fn restarted(
+    run: &TurnRun,
+    live: &Live,
+    log: Log,
+    visit: u32,
+    mark: Mark,
+) -> Result<Box<Live>, RuntimeError> {
+    let stand = live.core.stand();
+    let failed = |why: String| run.step_error(live.flow.plan.name, stand.step, why.into());
+    let goal = (!log.outcomes.is_empty()).then_some(Goal::Mark(mark));
+    let replay = goal.as_ref().map(|_| Replay { sends: 0, tries: 0 });
+    let fresh = Fresh { trail: live.core.trail(), log, goal, ..Fresh::new(&live.core.id, visit) };
+    let state = stand.state.clone().map_err(failed)?;
+    let from = StartPoint::Checkpoint { step: stand.step.to_owned(), state, same: true };
+    let next = run.live(&live.flow, fresh, replay, from, live.initial.clone());
+    let mut next = next.map_err(|why| failed(format!("failed to restart the step: {why:?}")))?;
+    next.row = live.row;
+    next.core.set_changed(stand.changed);
+    next.core.set_opened(stand.opened);
+    next.core.calls.set(live.core.calls.mark(), true);
+    Ok(next)
 }

@@ -1,16 +1,22 @@
 //! A chat comes from another replica, or from an earlier life: its conversation continues from what
 //! is stored (guarantees C1, C8), or the fallback decides (guarantee C7).
 
+use std::borrow::Cow;
+
 use tracing::Span;
 
+use super::leftovers;
 use super::replay::Restored;
 use super::scope::Stored;
-use super::state::{End, Fresh, TurnRun};
+use super::state::{End, Fresh, Mismatch, TurnRun};
+use crate::bot::calls::record::Record;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::code::{BeginError, StartPoint};
 use crate::bot::conversation::core::{Given, MidStep, Replay};
-use crate::bot::conversation::log::{Log, Mark, OpenWait};
+use crate::bot::conversation::flow::FlowOptions;
+use crate::bot::conversation::log::{Log, Mark, OpenWait, Outcome};
+use crate::bot::conversation::position::first_id;
 use crate::bot::conversation::recorder::{Goal, StoredWait};
 use crate::bot::error::RuntimeError;
 use crate::bot::events::{Event, HandoverOutcome, Interruption};
@@ -33,16 +39,13 @@ pub(crate) type Lost = (Interruption, String);
 impl TurnRun {
     /// Continues from a checkpoint, or leaves it to the fallback.
     pub(crate) async fn resume(&self, checkpoint: Checkpoint, ctx: &mut Ctx) -> End {
-        if let Some(end) = self.cancelled_stored(&checkpoint, ctx).await {
-            return end;
-        }
         let flow = self.runtime.flows.get(checkpoint.flow.as_str());
         let goes_back = flow.is_some_and(|flow| flow.plan.goes_back(ctx.text()));
         let checkpoint = match goes_back && checkpoint.stub.is_none() && !self.is_its(&checkpoint) {
             true => checkpoint.back(),
             false => checkpoint,
         };
-        let (is_replayable, is_retry) = (checkpoint.is_replayable(), self.is_its(&checkpoint));
+        let (is_replayable, is_retry) = (checkpoint.is_replayable(), self.has_given(&checkpoint));
         let (live, given) = match self.take_over(checkpoint, ctx).await {
             Ok(taken) => taken,
             Err(end) => return end,
@@ -55,16 +58,65 @@ impl TurnRun {
             Restored::AtWait(live) => self.answered(live, ctx).await,
             Restored::Moved(End::Over) if !is_retry => End::Unanswered,
             Restored::Moved(End::Waits(live)) if !is_retry => {
-                self.report_unhandled(live.flow.plan.name);
+                self.leave_unanswered(live.flow.plan.name, ctx.message());
                 End::Waits(live)
             }
             Restored::Moved(end) => end,
         }
     }
 
-    pub(super) async fn cancelled_stored(&self, stored: &Checkpoint, ctx: &Ctx) -> Option<End> {
-        let options = self.runtime.flows.get(stored.flow.as_str())?.options_for(&stored.state);
-        self.cancelled(&options, &stored.conversation, ctx).await
+    /// Returns the settings of a stored conversation, or the defaults if its flow is gone.
+    pub(super) fn options_of(&self, stored: &Checkpoint) -> Cow<'_, FlowOptions> {
+        match self.runtime.flows.get(stored.flow.as_str()) {
+            Some(flow) => flow.options_for(&stored.state),
+            None => Cow::Owned(FlowOptions::new("?", false)),
+        }
+    }
+
+    /// Returns `true` if the stored step has started a call or has a signal.
+    pub(super) fn is_bound(&self, stored: &Checkpoint) -> bool {
+        stored.log.iter().flat_map(Log::all_signals).next().is_some()
+            || self.scope.calls.records_of(&stored.owner()).iter().any(Record::is_external)
+    }
+
+    /// Returns `true` if a step that cannot be resumed is held, and not left to the fallback.
+    pub(super) fn must_hold(&self, stored: &Checkpoint) -> bool {
+        let is_needed = match self.runtime.handover.fallback {
+            _ if !stored.pages.is_empty() => true,
+            Fallback::Function(_) => false,
+            Fallback::Drop if !self.runtime.flows.contains_key(stored.flow.as_str()) => true,
+            _ => self.is_bound(stored),
+        };
+        is_needed && stored.is_persistent() && self.runtime.has_durable_steps()
+    }
+
+    /// Returns `true` if the step stopped in the middle of its code, and has started a call since its last answer.
+    pub(super) fn is_stalled(&self, stored: &Checkpoint) -> bool {
+        let position = stored.log.as_ref().and_then(Log::answer_position).unwrap_or(0);
+        // A record of an earlier release has no position, but names the dead letter that it belongs to.
+        let is_later = |call: &Record| call.after.map_or(call.by != 0, |after| after >= position);
+        stored.waits.is_none()
+            && stored.is_persistent()
+            && self
+                .scope
+                .calls
+                .records_of(&stored.owner())
+                .iter()
+                .any(|call| call.is_external() && is_later(call))
+    }
+
+    /// Returns `true` if the step was stored in the middle of its work on this message, in any attempt or retry.
+    pub(super) fn has_given(&self, stored: &Checkpoint) -> bool {
+        let is_input = || match stored
+            .log
+            .as_ref()
+            .and_then(|log| log.outcomes.iter().rev().find_map(Outcome::message))
+        {
+            Some(answer) => answer.id == self.scope.message().id,
+            None => first_id(&stored.conversation) == first_id(self.scope.origin()),
+        };
+        self.was_written_for_this(stored)
+            || (stored.waits.is_none() && self.scope.retried.is_some() && is_input())
     }
 
     /// Returns the conversation of a checkpoint with its input, or the end of the turn if the fallback had to decide.
@@ -79,7 +131,11 @@ impl TurnRun {
                 self.handover(&name, resumed.outcome);
                 Ok((live, resumed.given))
             }
+            Err((_, why)) if self.must_hold(&checkpoint) => Err(End::Mismatch(Mismatch::Binding(
+                format!("{why}; deploy the previous code, or end the conversation"),
+            ))),
             Err((reason, why)) => {
+                Box::pin(leftovers::abandon(&self.scope, &why)).await?;
                 let stored = checkpoint.stub.is_none();
                 let lost = Interrupted {
                     name,
@@ -136,6 +192,12 @@ impl TurnRun {
             return changed("the flow's steps or state type changed");
         }
         let mut log = checkpoint.log.clone().unwrap_or_default();
+        if log.overflowed && self.must_hold(checkpoint) {
+            return changed("some of the step's answers are not stored");
+        }
+        if let Some((hold, wait)) = checkpoint.held.as_ref().zip(log.wait.as_mut()) {
+            wait.delay(self.runtime.store.now_ms().saturating_sub(hold.since_ms));
+        }
         let (resumed, goal) = match self.how_logged(checkpoint, &mut log) {
             Some((resumed, goal)) => (resumed, Some(goal)),
             None => (self.how(checkpoint, ctx), None),
@@ -150,6 +212,7 @@ impl TurnRun {
             Ok(live) => {
                 self.resume_calls(&live.core, checkpoint);
                 live.core.set_changed(checkpoint.changed);
+                live.core.set_opened(checkpoint.opened);
                 if resumed.replay.is_some() && !checkpoint.is_replayable() {
                     live.core.restore_shown(Some(checkpoint.shown.clone().unwrap_or_default()));
                 }
@@ -164,7 +227,9 @@ impl TurnRun {
                 };
                 Ok((Box::new(Live { row, stored: resumed.stored, ..*live }), resumed))
             }
-            Err(BeginError::Undecodable(why)) => Err((Interruption::Undecodable, why)),
+            Err(BeginError::Undecodable(why)) => {
+                Err((Interruption::Undecodable, format!("the stored state cannot be read: {why}")))
+            }
             Err(BeginError::UnknownStep) => changed("the step no longer exists"),
             Err(BeginError::OtherVersion | BeginError::OtherState) => {
                 changed("the flow's version changed and it has no migration")
@@ -186,12 +251,18 @@ impl TurnRun {
         let goal = match (log.wait.take(), log.mark) {
             (Some(open), _) => wait(open, checkpoint.question_send(), checkpoint.shown.clone()),
             // The answer became a dead letter. It must not fail the step again, so its question is open again.
-            (None, Some(mark)) if mark.answered && !is_retry => {
+            (None, Some(mark))
+                if mark.answered
+                    && !is_retry
+                    && log.cause.is_none()
+                    && checkpoint.held.is_none()
+                    && !self.is_stalled(checkpoint) =>
+            {
                 visit = checkpoint.visit;
                 let answer = log.undo_answer()?;
                 let mut shown = checkpoint.shown.clone().unwrap_or_default();
                 shown.identity = answer.identity;
-                wait(OpenWait { awaited: answer.awaited, timeouts: None }, None, Some(shown))
+                wait(OpenWait::new(answer.awaited), None, Some(shown))
             }
             (None, mark) => {
                 let mark = mark?;

@@ -40,15 +40,13 @@ use crate::bot::error::{BoxError, ReplyError, RuntimeError, SignalError};
 use crate::bot::events::Event;
 use crate::bot::handle::BotHandle;
 use crate::bot::services::{Phase, Services};
-use crate::bot::user_state::Rows;
+use crate::bot::user_state::{RowAccess, Rows};
 use crate::clock::BootInstant;
 use crate::content::{Content, File, Platform};
 use crate::coordinator::Turn;
 use crate::coordinator::error::LostReason;
 use crate::provider::{FileError, Gesture, Provider, SendError};
-use crate::store::{
-    Authority, CommitError, Consistency, Expect, Op, Outgoing, Row, RowKey, StoreError,
-};
+use crate::store::{Authority, CommitError, Expect, Op, Outgoing};
 use crate::types::{ChatKey, Fence, Message, Revision, TicketId, hidden};
 
 /// Steps one turn goes through; more are a circle that never waits.
@@ -84,7 +82,7 @@ pub(crate) struct Scope {
     step_clock: Mutex<parts::StepClock>,
     typing: parts::Typing,
     sent: Mutex<sent::Sent>,
-    waits: Mutex<parts::FoundWaits>,
+    pub(super) waits: Mutex<parts::FoundWaits>,
     pub(super) calls: Ledger,
     stops: Stops,
     /// The message's first ticket, if it is a retried dead letter.
@@ -408,18 +406,10 @@ impl Scope {
 const ID_PART: &percent_encoding::AsciiSet =
     &percent_encoding::CONTROLS.add(b'/').add(b'%').add(b' ');
 
-#[async_trait]
 impl Rows for Scope {
-    async fn read_row(
-        &self,
-        row: &RowKey,
-        how: Consistency<'_>,
-    ) -> Result<Option<Row>, StoreError> {
-        self.services.store.read(row, how).await
-    }
-
-    async fn write_row(&self, write: Op) -> Result<(), CommitError> {
-        self.services.store.commit(self.authority(), vec![write]).await.map(drop)
+    fn access(&self) -> RowAccess<'_> {
+        let (store, queues) = (&self.services.store, &self.services.update_queues);
+        RowAccess { store, queues, writer: self.authority() }
     }
 }
 
@@ -474,6 +464,22 @@ impl LentTurn for Scope {
         Self::signal_taken(self, id, error);
     }
 
+    fn answers_from(&self) -> Option<u64> {
+        Some(self.journaled?.0.max(self.waits.lock().answers_from))
+    }
+
+    fn slept(&self) -> Duration {
+        self.step_clock.lock().slept
+    }
+
+    fn calls(&self) -> &Ledger {
+        &self.calls
+    }
+
+    fn keep_unanswered(&self, answer: &Message) {
+        self.keep_message(answer, "the question that this message answered is no longer open");
+    }
+
     fn calendar(&self) -> Calendar {
         self.current_calendar()
     }
@@ -487,6 +493,7 @@ impl LentTurn for Scope {
     }
 
     async fn sleep(&self, time: Duration) {
+        self.step_clock.lock().slept += time;
         self.services.clock.sleep_until(Self::now(self) + time).await;
     }
 

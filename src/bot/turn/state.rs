@@ -11,7 +11,7 @@ use super::runtime::Runtime;
 use super::scope::Scope;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::checkpoint::Checkpoint;
-use crate::bot::conversation::log::Log;
+use crate::bot::conversation::log::{Log, OpenWait};
 use crate::bot::conversation::recorder::Goal;
 use crate::bot::conversation::trail::Trail;
 use crate::bot::error::RuntimeError;
@@ -29,6 +29,8 @@ pub(crate) enum End {
     Unanswered,
     /// A hook stopped the message; what waits goes on waiting, and what is stored stays.
     Stopped(Option<Box<Live>>),
+    /// The code cannot continue the conversation. `dispatch` turns this into a hold.
+    Mismatch(Mismatch),
     /// The turn is lost, or the step was cut.
     Lost(LostReason),
     /// It failed; the message has had no effect.
@@ -41,6 +43,28 @@ pub(crate) enum End {
     Done,
     /// There is nothing to commit: another replica has the message, or a timer was not due.
     Skipped,
+}
+
+/// The way in which the code disagrees with a conversation's history.
+pub(crate) enum Mismatch {
+    /// It takes another path before a started call or a signal.
+    Binding(String),
+    /// It takes another path, and could ask again, but this turn forbids that.
+    Rewindable(String),
+    /// It fails with this error, and the input that led there cannot be undone.
+    Failure(String),
+    /// A deploy check has reached this call.
+    Unrecorded(String),
+}
+
+impl Mismatch {
+    pub(super) fn into_text(self) -> String {
+        let (Self::Binding(text)
+        | Self::Rewindable(text)
+        | Self::Failure(text)
+        | Self::Unrecorded(text)) = self;
+        text
+    }
 }
 
 /// The result of a part of a turn. An error ends the turn early.
@@ -151,6 +175,28 @@ impl OpenConversation {
             Self::Memory(live) => is_among(&live.core.received()),
             Self::Stored(stored) => stored.log.as_ref().is_some_and(|log| is_among(&log.received)),
             Self::Nothing | Self::Garbage(_) => false,
+        }
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        matches!(self, Self::Stored(stored) if stored.held.is_some())
+    }
+
+    /// Returns the open wait, unless it is a stored first question without any options.
+    pub(super) fn wait(&self) -> Option<OpenWait> {
+        match self {
+            Self::Memory(live) => live.core.open_wait(),
+            Self::Stored(stored) => stored.wait().cloned(),
+            Self::Nothing | Self::Garbage(_) => None,
+        }
+    }
+
+    /// Returns the ticket before which a message was sent earlier than the latest wait began.
+    pub(super) fn opened(&self) -> Option<u64> {
+        match self {
+            Self::Memory(live) => live.core.opened(),
+            Self::Stored(stored) => stored.opened,
+            Self::Nothing | Self::Garbage(_) => None,
         }
     }
 

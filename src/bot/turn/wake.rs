@@ -9,13 +9,14 @@ use serde_json::Value;
 
 use super::replay::Restored;
 use super::state::{End, Exit, OpenConversation, TurnRun};
-use super::{give_on, handoff};
+use super::stored::rewrite;
+use super::{give_on, handoff, hold, late};
 use crate::bot::context::Ctx;
-use crate::bot::conversation::checkpoint::{self, Checkpoint};
-use crate::bot::conversation::log::{Awaited, SIGNALS_MAX, Signal};
+use crate::bot::conversation::checkpoint::Checkpoint;
+use crate::bot::conversation::log::{PENDING_BYTES_MAX, Signal, json_of};
 use crate::bot::conversation::timeouts::Due;
 use crate::bot::delivery::record::SentSignal;
-use crate::bot::error::{EnterError, RuntimeError, SignalError};
+use crate::bot::error::{RuntimeError, SignalError};
 use crate::bot::services::live_chats::Held;
 use crate::store::Op;
 
@@ -24,7 +25,15 @@ pub(super) async fn deadline(run: &TurnRun, found: &mut OpenConversation) -> Exi
     let mut ctx = run.ctx();
     give_on::if_unknown(run, found, &ctx).await?;
     handoff::follow(run, run.scope.handoff().state().await?, found).await?;
-    Ok(fire(run, found.take(), &mut ctx).await)
+    if !found.is_held() {
+        late::await_dead_letter(run, found).await?;
+    }
+    match found.take() {
+        OpenConversation::Stored(stored) if stored.held.is_some() => {
+            hold::check(run, *stored).await
+        }
+        found => Ok(fire(run, found, &mut ctx).await),
+    }
 }
 
 /// Runs the turn of a signal.
@@ -101,6 +110,9 @@ async fn fire(run: &TurnRun, found: OpenConversation, ctx: &mut Ctx) -> End {
 async fn fire_stored(run: &TurnRun, mut stored: Checkpoint, now_ms: u64, ctx: &mut Ctx) -> End {
     let timeouts = stored.open_wait().and_then(|wait| wait.timeouts.as_mut());
     let due = timeouts.map_or(Due::Nothing, |timeouts| timeouts.take_due(now_ms));
+    let needs_code = due == Due::Resume
+        || stored.wait().is_some_and(|wait| wait.cleans_up)
+        || (run.must_hold(&stored) && run.revive(&stored, ctx).is_err());
     let last_words = match due {
         Due::Nothing => {
             keep_deadline(run, &stored);
@@ -109,9 +121,9 @@ async fn fire_stored(run: &TurnRun, mut stored: Checkpoint, now_ms: u64, ctx: &m
         Due::Idle(text) => {
             say_for_stored(run, &mut stored, text).await;
             keep_deadline(run, &stored);
-            return rewrite(run, &stored);
+            return rewrite(&run.scope, stored);
         }
-        Due::Resume => {
+        _ if needs_code => {
             let restored = match run.take_over(stored, ctx).await {
                 Ok((live, _)) => run.restore(live, ctx).await,
                 Err(end) => return end,
@@ -122,10 +134,7 @@ async fn fire_stored(run: &TurnRun, mut stored: Checkpoint, now_ms: u64, ctx: &m
             };
         }
         Due::IdleEnd(text) => Some(text),
-        Due::Over => {
-            let flow = run.runtime.flows.get(stored.flow.as_str());
-            flow.and_then(|flow| flow.options_for(&stored.state).timeout_text.clone())
-        }
+        Due::Over | Due::Resume => run.options_of(&stored).timeout_text.clone(),
     };
     if let Some(text) = last_words {
         say_for_stored(run, &mut stored, text).await;
@@ -148,21 +157,6 @@ fn keep_deadline(run: &TurnRun, stored: &Checkpoint) {
     }
 }
 
-/// Ends the turn with a changed checkpoint of a conversation that is not in memory.
-fn rewrite(run: &TurnRun, stored: &Checkpoint) -> End {
-    match stored.encode() {
-        Ok(value) => {
-            let (row, expect) = (checkpoint::row(run.scope.chat()), run.scope.expect());
-            run.scope.write_at_end(Op::Put { row, value, expect, ttl_ms: None });
-            End::Stopped(None)
-        }
-        Err(why) => {
-            let source = EnterError::State { flow: stored.flow.clone(), why };
-            End::Failed(RuntimeError::Enter { chat: run.chat(), source })
-        }
-    }
-}
-
 /// Adds the signal to its conversation, and continues the step if that waits for it and is not paused.
 async fn deliver_signal(
     run: &TurnRun,
@@ -179,13 +173,15 @@ async fn deliver_signal(
         }
     };
     let SentSignal { flow, conversation, name, value } = sent;
-    let (signal, wanted) = (Signal { id, name: name.clone(), value }, Awaited::Signal(name));
+    let signal = Signal { id, name, value };
     match found {
         OpenConversation::Memory(live)
             if live.core.id == conversation && live.flow.plan.name == flow =>
         {
             live.core.log_if(|| true);
-            let is_awaited = live.core.awaited() == Some(wanted) && !is_paused;
+            let is_awaited =
+                live.core.open_wait().is_some_and(|wait| wait.signals().contains(&signal.name))
+                    && !is_paused;
             live.core.with_signals(|pending| add_signal(run, pending, signal, is_awaited));
             match is_awaited {
                 true => run.converse(live, Vec::new(), true, false).await,
@@ -195,28 +191,37 @@ async fn deliver_signal(
         OpenConversation::Stored(mut stored)
             if stored.conversation == conversation && stored.flow == flow =>
         {
-            let is_awaited = stored.awaited() == Some(&wanted) && !is_paused;
+            let is_awaited =
+                stored.awaits_signal(&signal.name) && !is_paused && stored.held.is_none();
+            if stored.held.is_some() {
+                run.scope
+                    .write_at_end(Op::set_deadline(run.scope.chat(), run.runtime.store.now_ms()));
+            }
             let pending = &mut stored.log.get_or_insert_default().signals;
             add_signal(run, pending, signal, is_awaited);
             match is_awaited {
                 true => continue_stored(run, *stored, ctx).await,
-                false => rewrite(run, &stored),
+                false => rewrite(&run.scope, *stored),
             }
         }
         found => {
-            let error = SignalError::NoConversation { name: signal.name, chat: run.chat() };
-            run.scope.discard_signal(error);
+            let error = SignalError::NoConversation { name: signal.name.clone(), chat: run.chat() };
+            if run.scope.retried.is_some() {
+                return late::stay_dead(run, &error.to_string());
+            }
+            run.scope.discard_signal(signal, error);
             End::Stopped(found.into_live())
         }
     }
 }
 
 fn add_signal(run: &TurnRun, pending: &mut Vec<Signal>, signal: Signal, is_awaited: bool) {
-    // The sender checks the limit too, but cannot see the signals that are still queued.
-    if pending.len() >= SIGNALS_MAX && !is_awaited {
-        let error = SignalError::TooMany { name: signal.name, max: SIGNALS_MAX };
-        return run.scope.discard_signal(error);
+    // The sender limits the number of signals, but cannot see those that are still queued.
+    if !is_awaited && json_of(&(&*pending, &signal)).len() > PENDING_BYTES_MAX {
+        let error = SignalError::TooMany { name: signal.name.clone(), max: pending.len() };
+        return run.scope.discard_signal(signal, error);
     }
+    run.scope.waits.lock().signal = Some(signal.clone());
     run.scope.found_waits(false, std::slice::from_ref(&signal));
     pending.push(signal);
 }

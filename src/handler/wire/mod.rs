@@ -9,6 +9,8 @@ pub(super) mod request;
 
 /// The version of the protocol.
 pub(super) const VERSION: u32 = 1;
+/// The number of compatible extensions of that version. A node that sends none has 0.
+pub(super) const MINOR: u32 = 1;
 /// The size of a response, of an operation and of a downloaded file.
 pub(super) const BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The number of replies in one request.

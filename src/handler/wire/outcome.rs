@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::REPLIES_MAX;
 use super::content::content;
 use super::field::{Field, Read};
-use super::op::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
+use super::op::{NAME_BYTES_MAX, Op, Progress, VALUE_BYTES_MAX};
 use crate::content::Content;
 use crate::types::excerpt;
 
@@ -18,6 +18,10 @@ pub(crate) struct Outcome {
     /// `None` leaves the state unchanged.
     pub(crate) state: Option<Value>,
     pub(crate) enter: Option<Enter>,
+    /// See [`Progress::replayed`].
+    pub(crate) replayed: Option<u32>,
+    /// The wait at which a conversation has suspended itself.
+    pub(crate) wait: Option<Box<(Op, Progress)>>,
 }
 
 pub(crate) struct Enter {
@@ -39,12 +43,25 @@ impl Outcome {
         if field.value.is_null() {
             return Ok(Self::default());
         }
-        let mut object = field.object(&["say", "state", "enter"])?;
+        if field.value.get("wait").is_some_and(|wait| !wait.is_null()) {
+            let wait = Some(field.object(&["wait"])?.required("wait", wait)?);
+            return Ok(Self { wait, ..Self::default() });
+        }
+        let mut object = field.object(&["say", "state", "enter", "replayed", "wait"])?;
         Ok(Self {
+            wait: None,
+            replayed: object.optional("replayed", |count| count.count(0, u32::MAX))?,
             say: object.optional("say", replies)?.unwrap_or_default(),
             state: object.data("state", STATE_BYTES_MAX)?,
             enter: object.optional("enter", enter)?,
         })
+    }
+}
+
+fn wait(field: Field) -> Read<Box<(Op, Progress)>> {
+    match field.value["op"].as_str() {
+        Some("ask") => Op::read(field).map(Box::new),
+        _ => Err(field.invalid("expected an `ask` operation")),
     }
 }
 
@@ -87,6 +104,10 @@ impl Line {
 pub(crate) struct Failure {
     pub(crate) message: String,
     pub(crate) may_retry: bool,
+    /// Whether the handler has no conversation with the requested name.
+    pub(crate) is_unknown: bool,
+    /// Whether the handler cannot use a recorded result or error.
+    pub(crate) is_mismatch: bool,
 }
 
 impl Failure {
@@ -98,6 +119,11 @@ impl Failure {
         let words = text.split(|c: char| c.is_whitespace() || c.is_control());
         let line = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ");
         Self {
+            // The SDKs of version 0.2 send only the text.
+            is_unknown: json["error"]["code"] == "unknown_conversation"
+                || line.contains("a chat is in the unknown conversation")
+                || line.contains("keep it registered while chats are in it"),
+            is_mismatch: json["error"]["code"] == "mismatch",
             message: if line.is_empty() { "no details".to_owned() } else { excerpt(line) },
             may_retry: json["error"]["retry"] != false,
         }

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::bot::{HistoryEntry, PastMessage};
+use crate::bot::{HistoryEntry, PastMessage, WaitingConversation};
 use crate::content::Received;
 use crate::types::{ChatKey, Message};
 
@@ -18,6 +18,11 @@ pub(crate) struct Request<'a> {
     pub(crate) conversation: Option<Conversation<'a>>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) with_person: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) waiting: Option<WaitingConversation>,
+    /// The entries of the transcript as JSON, separated by commas.
+    #[serde(skip)]
+    pub(crate) transcript: &'a [u8],
 }
 
 #[derive(Serialize)]
@@ -25,6 +30,10 @@ pub(crate) struct Conversation<'a> {
     pub(crate) name: &'a str,
     pub(crate) input: &'a Value,
     pub(crate) id: &'a str,
+    /// Whether every wait after the transcript is new, so that the response can carry it.
+    pub(crate) caught_up: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) deploy_check: bool,
 }
 
 impl Request<'_> {
@@ -37,15 +46,18 @@ impl Request<'_> {
         #[derive(Serialize)]
         struct Body<'a> {
             version: u32,
+            minor: u32,
             #[serde(flatten)]
             request: &'a Request<'a>,
             turn: Turn<'a>,
         }
-        serde_json::to_vec(&Body {
-            version: super::VERSION,
-            request: self,
-            turn: Turn { url, token },
-        })
+        let (version, minor, turn) = (super::VERSION, super::MINOR, Turn { url, token });
+        let mut body = serde_json::to_vec(&Body { version, minor, request: self, turn })?;
+        if !self.transcript.is_empty() {
+            body.pop();
+            body.extend([br#","transcript":["#, self.transcript, b"]}"].concat());
+        }
+        Ok(body)
     }
 }
 

@@ -1,6 +1,8 @@
 //! A persistent step retains its answers, timers and signals, and a retry agrees with the replies already sent.
 
 mod answers;
+mod control_flow;
+mod holds;
 mod questions;
 mod replies;
 mod reports;
@@ -22,6 +24,7 @@ use serde_json::Value;
 const SECOND: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_secs(86_400);
 const FLOW: FlowId<()> = FlowId::new("flow");
+const HELD: &str = "This conversation is paused until we fix a problem. Send /cancel to end it.";
 
 botmesh::steps! { enum At { First, Second } }
 
@@ -153,6 +156,19 @@ impl Rig {
         let row = RowKey::new(Table::Checkpoint, ann().to_string());
         let found = self.bot().store().read(&row, Consistency::Linearizable).await.unwrap();
         found.map(|row| serde_json::from_slice(&row.value).unwrap())
+    }
+
+    /// Returns the JSON of all leftovers.
+    async fn leftovers(&self) -> String {
+        let rows = self.bot().store().scan(Table::Kv, None, 1_000).await.unwrap();
+        let rows = rows.into_iter().filter(|(row, _)| row.key.starts_with("botmesh.leftover/"));
+        rows.map(|(_, row)| String::from_utf8(row.value).unwrap()).collect()
+    }
+
+    async fn retry_dead_letter(&self) {
+        let store = self.bot().store();
+        let [letter] = &store.dead_letters().await.unwrap()[..] else { panic!("not one letter") };
+        assert!(store.settle_dead_letter(letter.ticket, true).await.unwrap());
     }
 
     async fn has_row(&self, prefix: &str) -> bool {

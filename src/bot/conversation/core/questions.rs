@@ -4,20 +4,25 @@ use std::sync::Arc;
 
 use super::{Core, Given, Inner, Question};
 use crate::bot::conversation::identity::{Changed, is_same};
-use crate::bot::conversation::log::Awaited;
+use crate::bot::conversation::log::{Awaited, Ending};
 use crate::bot::conversation::shown::Shown;
 
 impl Core {
     /// Returns the wait under which the log knows the question. Returns `None` if the log's next answer is for
-    /// another question.
-    pub(crate) fn match_answered(&self, question: Question, prompt: String) -> Option<Awaited> {
+    /// another question. `former` are the prompts of the question's former texts.
+    pub(crate) fn match_answered(
+        &self,
+        question: Question,
+        prompt: String,
+        former: &[Awaited],
+    ) -> Option<Awaited> {
         let (inner, awaited) = (&mut *self.inner.lock(), Awaited::Question(prompt));
         let Some(stored) = inner.recorder.next_question() else { return Some(awaited) };
         let is_same = is_same(
             stored.identity.as_deref(),
             inner.identity.as_deref(),
-            stored.awaited == awaited,
-        );
+            stored.awaited == awaited || former.contains(&stored.awaited),
+        ) || matches!(stored.ending, Ending::Closed(_));
         let awaited = is_same.then(|| stored.awaited.clone());
         inner.count_change(question, is_same);
         awaited

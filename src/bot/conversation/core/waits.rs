@@ -5,7 +5,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use super::{Core, Given, Question};
-use crate::bot::conversation::log::{Awaited, Ending, Log, Mark, OpenWait, Outcome, Signal};
+use crate::bot::conversation::log::{
+    Awaited, Ending, Log, Mark, OUTCOME_BYTES_MAX, OUTCOMES_MAX, OpenWait, Outcome, Signal,
+};
 use crate::bot::conversation::position::Wait;
 use crate::bot::conversation::recorder::Recalled;
 use crate::bot::conversation::timeouts::{Due, Timeouts};
@@ -26,8 +28,8 @@ impl Waiting<'_> {
     /// Polls for the end of a wait that is not a question. Only its timer ends it.
     pub(crate) fn poll_elapsed(&self, cx: &Context<'_>) -> Poll<Result<(), ConvoError>> {
         let mut inner = self.0.inner.lock();
-        if let Some(why) = &inner.interrupt {
-            return Poll::Ready(Err(why.clone()));
+        if let Some(why) = inner.interrupt.clone().or(inner.closure.map(ConvoError::from)) {
+            return Poll::Ready(Err(why));
         }
         if matches!(inner.answers.front(), Some(Given::Nothing)) {
             inner.answers.pop_front();
@@ -39,15 +41,23 @@ impl Waiting<'_> {
 }
 
 impl Core {
-    /// Returns `true` if the step cannot continue in this turn: it waits, or its replay has diverged.
+    /// Returns `true` if the step cannot continue in this turn: it waits, is halted, or its replay has diverged.
     pub(crate) fn waits(&self) -> bool {
-        let inner = self.inner.lock();
-        inner.stand.waits.is_some() || inner.recorder.has_diverged()
+        let (is_halted, inner) = (self.calls.halt().is_some(), self.inner.lock());
+        is_halted || inner.stand.waits.is_some() || inner.recorder.has_diverged()
     }
 
-    /// Returns the thing that the conversation waits for.
-    pub(crate) fn awaited(&self) -> Option<Awaited> {
-        Some(self.inner.lock().stand.waits.as_ref()?.open.awaited.clone())
+    pub(crate) fn open_wait(&self) -> Option<OpenWait> {
+        Some(self.inner.lock().stand.waits.as_ref()?.open.clone())
+    }
+
+    /// See [`StepPosition::opened`](super::StepPosition::opened).
+    pub(crate) fn opened(&self) -> Option<u64> {
+        self.inner.lock().stand.opened
+    }
+
+    pub(crate) fn set_opened(&self, opened: Option<u64>) {
+        self.inner.lock().stand.opened = opened;
     }
 
     /// Returns `true` if the conversation sleeps or waits for a signal.
@@ -124,7 +134,7 @@ impl Core {
     /// Begins to wait. `own` is the wait's own timeout. A replay that arrives here keeps the stored timers.
     pub(crate) fn begin_wait(
         &self,
-        awaited: Awaited,
+        wait: OpenWait,
         question: Option<Question>,
         own: Option<Duration>,
     ) -> Result<Waiting<'_>, ConvoError> {
@@ -135,6 +145,9 @@ impl Core {
             None => (None, None),
         };
         let mut timeouts = Timeouts::new(own, flow, idle, || scope.now_ms());
+        if inner.replay.is_none() && question.is_none_or(|question| question.tries == 0) {
+            inner.stand.opened = scope.answers_from();
+        }
         let stored = inner.recorder.begin_wait();
         let is_restored = stored.is_some();
         if let Some(stored) = stored {
@@ -158,7 +171,7 @@ impl Core {
             number: inner.waited,
             since: scope.now(),
             is_restored,
-            open: OpenWait { awaited, timeouts },
+            open: OpenWait { timeouts, cleans_up: inner.cleans_up, ..wait },
         });
         Ok(Waiting(self))
     }
@@ -166,15 +179,15 @@ impl Core {
     /// Waits for the answer to a question. Returns `None` if the question's own timeout ends first.
     pub(crate) async fn answer(
         &self,
-        awaited: Awaited,
+        wait: OpenWait,
         question: Question,
         within: Option<Duration>,
     ) -> Result<Option<Arc<Message>>, ConvoError> {
-        let _waiting = self.begin_wait(awaited, Some(question), within)?;
+        let _waiting = self.begin_wait(wait, Some(question), within)?;
         let answer = std::future::poll_fn(|cx| {
             let mut inner = self.inner.lock();
-            if let Some(why) = &inner.interrupt {
-                return Poll::Ready(Err(why.clone()));
+            if let Some(why) = inner.interrupt.clone().or(inner.closure.map(ConvoError::from)) {
+                return Poll::Ready(Err(why));
             }
             if let Some(given) = inner.answers.pop_front() {
                 return Poll::Ready(inner.take(question, given));
@@ -188,11 +201,23 @@ impl Core {
     }
 
     /// Returns how this wait ended before the step was interrupted. Never returns if the log expects another wait.
-    pub(crate) async fn recall(&self, awaited: &Awaited, is_pause: bool) -> Option<Ending> {
+    pub(crate) async fn recall(
+        &self,
+        awaited: &Awaited,
+        is_pause: bool,
+    ) -> Result<Option<Ending>, ConvoError> {
+        if let Some(closure) = self.closure().filter(|_| !is_pause) {
+            return Err(closure.into());
+        }
+        if !is_pause && self.inner.lock().recorder.is_full() {
+            self.calls.with_tally(|tally| tally.is_full = true);
+            return Err(ConvoError::TooLong { max: OUTCOMES_MAX, bytes_max: OUTCOME_BYTES_MAX });
+        }
         let recalled = self.inner.lock().recorder.recall(awaited, is_pause);
         match recalled {
-            Recalled::Ended(ending) => Some(ending),
-            Recalled::Open => None,
+            Recalled::Ended(Ending::Closed(closure)) => Err(self.close(awaited.clone(), closure)),
+            Recalled::Ended(ending) => Ok(Some(ending)),
+            Recalled::Open => self.check_new_wait(awaited).await.map(|()| None),
             Recalled::Diverged => self.diverge(None).await,
         }
     }
@@ -205,7 +230,7 @@ impl Core {
 
     /// Called when a step returns. Never returns if the step has skipped a part of its log.
     pub(crate) async fn finish_step(&self) {
-        if self.inner.lock().recorder.is_replaying() {
+        if self.calls.halt().is_some() || self.inner.lock().recorder.is_replaying() {
             self.diverge::<()>(None).await;
         }
     }
@@ -249,9 +274,8 @@ impl Core {
         self.inner.lock().recorder.is_stored()
     }
 
-    /// Returns `true` if a replay can rebuild the conversation from its checkpoint.
-    pub(crate) fn is_fully_logged(&self) -> bool {
-        self.inner.lock().recorder.is_complete()
+    pub(crate) fn has_pages(&self) -> bool {
+        self.inner.lock().recorder.has_pages()
     }
 
     /// Returns the log for a checkpoint. `cause` is the id of a deadline or signal that is still being handled.
@@ -260,11 +284,6 @@ impl Core {
         let wait = inner.stand.waits.as_ref().filter(|_| inner.recorder.is_stored());
         let wait = wait.map(|wait| wait.open.clone());
         inner.recorder.log(wait, cause)
-    }
-
-    /// Returns `true` once for a visit whose outcomes exceed a limit.
-    pub(crate) fn take_overflow(&self) -> bool {
-        self.inner.lock().recorder.take_overflow()
     }
 
     /// See [`Recorder::take_matched`](crate::bot::conversation::recorder::Recorder::take_matched).

@@ -1,5 +1,6 @@
 //! The bookkeeping of a running turn. None of it is an effect to commit.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::bot::conversation::log::Signal;
 use crate::bot::overrides::BotOverrides;
 use crate::clock::BootInstant;
 use crate::types::Message;
@@ -16,11 +18,12 @@ pub(super) struct StepClock {
     pub(super) started: BootInstant,
     /// Since when the step has been waiting for a permit.
     pub(super) paused_at: Option<BootInstant>,
+    pub(super) slept: Duration,
 }
 
 impl StepClock {
     pub(super) fn new(now: BootInstant) -> Self {
-        Self { steps: 0, started: now, paused_at: None }
+        Self { steps: 0, started: now, paused_at: None, slept: Duration::ZERO }
     }
 }
 
@@ -75,8 +78,24 @@ impl Typing {
 }
 
 #[derive(Default)]
-pub(super) struct FoundWaits {
+pub(crate) struct FoundWaits {
     pub(super) may_have_deadline: bool,
-    /// The id and name of each signal that no wait has taken.
-    pub(super) signals: Vec<(String, String)>,
+    /// The signals that no wait has taken.
+    pub(crate) signals: Vec<Signal>,
+    /// The signals that no wait can take, with the reasons.
+    pub(crate) discarded: Vec<(Signal, String)>,
+    /// The messages that the conversation could not use, by reason.
+    pub(crate) unused: BTreeMap<&'static str, Vec<Message>>,
+    /// The name and id of the conversation at the start of the turn.
+    pub(crate) conversation: Option<(String, String)>,
+    pub(crate) held_since_ms: Option<u64>,
+    /// The answer or signal that this turn gives to the conversation.
+    pub(crate) answer: Option<Arc<Message>>,
+    pub(crate) signal: Option<Signal>,
+    /// The pages that may be stored, and whether each certainly is.
+    pub(crate) pages: BTreeMap<String, bool>,
+    /// The messages with a lower ticket cannot answer this turn's questions.
+    pub(crate) answers_from: u64,
+    /// The conversation is being ended or checked, so it must not ask anything again.
+    pub(crate) forbids_rewind: bool,
 }

@@ -6,17 +6,19 @@ use crate::bot::conversation::log::Signal;
 use crate::bot::error::{RuntimeError, SignalError};
 use crate::bot::turn::kind::Kind;
 use crate::store::Op;
+use crate::types::Message;
 
 impl Scope {
     pub(crate) fn found_waits(&self, may_have_deadline: bool, signals: &[Signal]) {
         let mut found = self.waits.lock();
         found.may_have_deadline |= may_have_deadline;
-        found.signals.extend(signals.iter().map(|one| (one.id.clone(), one.name.clone())));
+        found.signals.extend_from_slice(signals);
     }
 
-    /// Returns the id of this turn's message if it is a deadline or a signal.
+    /// Returns the id of this turn's message if it is a deadline, a signal or an operator's command.
     pub(crate) fn wait_message_id(&self) -> Option<&str> {
-        matches!(self.kind, Kind::Deadline | Kind::Signal).then_some(self.message.id.as_str())
+        matches!(self.kind, Kind::Deadline | Kind::Signal | Kind::Command)
+            .then_some(self.message.id.as_str())
     }
 
     /// Returns the write that makes `due_ms` the chat's deadline. A paused conversation has none.
@@ -29,25 +31,40 @@ impl Scope {
     }
 
     pub(crate) fn signal_taken(&self, id: &str, error: Option<SignalError>) {
-        self.waits.lock().signals.retain(|(pending, _)| pending != id);
-        if let Some(error) = error {
-            self.discard_signal(error);
+        let taken = self.waits.lock().signals.extract_if(.., |pending| pending.id == id).last();
+        if let Some((signal, error)) = taken.zip(error) {
+            self.discard_signal(signal, error);
         }
     }
 
-    pub(crate) fn discard_signal(&self, source: SignalError) {
+    /// Reports a signal that no wait can receive. The turn's next commit stores it as a leftover.
+    pub(crate) fn discard_signal(&self, signal: Signal, source: SignalError) {
+        self.waits.lock().discarded.push((signal, source.to_string()));
         self.report(RuntimeError::Signal { chat: self.chat().to_string(), source });
     }
 
-    /// Reports the signals that were neither received nor are still pending in `conversation`.
-    pub(crate) fn report_unclaimed_signals(&self, conversation: Option<&Core>) {
-        let signals = std::mem::take(&mut self.waits.lock().signals);
-        for (id, name) in signals {
+    /// Has the turn's next commit store a message as a leftover.
+    pub(crate) fn keep_message(&self, message: &Message, why: &'static str) {
+        let mut found = self.waits.lock();
+        if found.unused.values().flatten().all(|kept| kept.id != message.id) {
+            found.unused.entry(why).or_default().push(message.clone());
+        }
+    }
+
+    /// Discards the signals that were neither received nor are still pending in `conversation`.
+    pub(crate) fn discard_unclaimed_signals(&self, conversation: Option<&Core>) {
+        let signals = self.waits.lock().signals.clone();
+        for Signal { id, name, .. } in signals {
             let has_it = |core: &Core| core.with_signals(|all| all.iter().any(|one| one.id == id));
             if !conversation.is_some_and(has_it) {
                 let chat = self.chat().to_string();
-                self.discard_signal(SignalError::NoConversation { name, chat });
+                self.signal_taken(&id, Some(SignalError::NoConversation { name, chat }));
             }
         }
+    }
+
+    /// Returns the name and id of the conversation that the chat was in when the turn began.
+    pub(crate) fn found_conversation(&self) -> Option<(String, String)> {
+        self.waits.lock().conversation.clone()
     }
 }

@@ -84,14 +84,8 @@ impl Answer<'_> {
             })
         });
         let result_type = RESULT_TYPE.to_owned();
-        let request = Request {
-            name: name.clone(),
-            about,
-            result_type,
-            at_most_once: false,
-            is_stream: true,
-            perform,
-        };
+        let request =
+            Request { about, is_stream: true, ..Request::new(name.clone(), result_type, perform) };
         let result = source.run.call(request).await?.unwrap_or_default();
         drop(permit);
         let recorded: Recorded = serde_json::from_str(&result).map_err(|error| {

@@ -227,7 +227,8 @@ async fn dc4_bad_input_gets_a_typed_error() {
             kind(ctx.once("nan", |_| value(f64::NAN)).await),
             kind(ctx.once("large", |_| value("x".repeat(65_535))).await),
         ];
-        let (count, bytes) = if ctx.text() == "many" { (256, 1) } else { (8, 65_534) };
+        // The three calls with an unstorable result have records too.
+        let (count, bytes) = if ctx.text() == "many" { (253, 1) } else { (8, 65_534) };
         for _ in 0..count {
             ctx.once("fill", |_| value("x".repeat(bytes))).await?;
         }

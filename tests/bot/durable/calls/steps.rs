@@ -76,8 +76,8 @@ async fn dc2_a_step_that_is_entered_from_memory_or_from_a_checkpoint_has_the_sam
     a.ann.says("2").await;
     world.dead_letter().await;
     world.bank.set_broken(false);
-    a.ann.says("2").await.hears("2 at seat 1").await.hears("Paid 3").await;
-    assert_eq!(world.bank.counts(), (3, 2));
+    a.ann.says("2").await.hears("2 at seat 1").await.hears("Paid 7").await;
+    assert_eq!(world.bank.counts(), (7, 2));
 }
 
 #[tokio::test(start_paused = true)]

@@ -170,18 +170,19 @@ async fn da2_a_step_that_no_longer_asks_sends_its_replies_and_the_message_is_rou
 }
 
 #[tokio::test(start_paused = true)]
-async fn da3_a_step_over_the_limit_is_reported_and_continues_in_memory() {
+async fn da3_a_large_answer_is_stored_outside_the_checkpoint() {
     let bot = || form("Count?").unload_after(SECOND);
     let mut rig = Rig::start(bot()).await;
     rig.say("start", &["Name?"]).await;
     rig.say(&"n".repeat(200_000), &["Thanks.", "Count?"]).await;
     rig.pass(3).await;
     rig.say("2", &["Drink?"]).await;
-    let [error] = &rig.errors()[..] else { panic!("{:?}", rig.errors()) };
-    assert!(error.contains("step First of flow flow") && error.contains("131072"), "{error}");
     assert!(rig.checkpoint().await.unwrap().to_string().len() < 1_000);
     rig.deploy(bot()).await;
-    rig.say("tea", &["Name?"]).await;
+    rig.say("/help", &["Help.", "Drink?"]).await;
+    assert!(rig.has_row("botmesh.pages/").await);
+    rig.say("cancel", &["Canceled."]).await;
+    assert!(!rig.has_row("botmesh.pages/").await && rig.errors().is_empty());
 }
 
 fn single_function() -> BotBuilder {

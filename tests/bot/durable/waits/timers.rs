@@ -213,7 +213,7 @@ async fn dt4_messages_during_a_sleep_are_routed_and_can_cancel_it() {
         }
         rig.say("hello", &["Routed."]).await;
         rig.say("/help", &["Help."]).await;
-        rig.say("start", &[]).await;
+        rig.say("start", &["Your previous request is still open."]).await;
         assert_eq!(rig.count(|event| matches!(event, Event::NotEntered { .. })), 1);
         rig.after(30, &["Good morning."]).await;
         rig.say("start", &["Good night."]).await;

@@ -85,12 +85,10 @@ async fn report_the_approval_of_a_dropped_answer_does_not_approve_the_next_answe
     rig.say("20", &[]).await;
     rig.deploy(bot("How much?")).await;
     signal(&rig, "approved", true).await;
-    rig.after(0, &["How much?"]).await;
-    rig.say("5000", &[]).await;
-    let [error] = &rig.errors()[..] else { panic!("{:?}", rig.errors()) };
-    assert!(error.contains("\"approved\"") && error.contains("dropped"), "{error}");
-    signal(&rig, "approved", false).await;
-    rig.after(0, &["5000 false"]).await;
+    rig.after(0, &[super::super::HELD]).await;
+    rig.say("5000", &["Routed."]).await;
+    rig.deploy(bot("Amount?")).await;
+    rig.after(3, &["20 true"]).await;
 }
 
 /// Signals were delivered twice after a failure in the middle of their processing.

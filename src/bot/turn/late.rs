@@ -1,0 +1,111 @@
+//! Compares the time at which a message arrived with the time at which a wait began (guarantees CH1, CH5).
+//!
+//! Tickets grow in the order of arrival, and a retried dead letter remembers its first one.
+
+use super::state::{End, Exit, OpenConversation, TurnRun};
+use crate::bot::calls::ledger::Host;
+use crate::bot::context::Ctx;
+use crate::bot::conversation::log::OpenWait;
+use crate::bot::delivery::gathered::Journaled;
+use crate::bot::delivery::record::{KIND_SIGNAL, OWN_KINDS};
+use crate::bot::error::NoRetry;
+use crate::store::{JournalRecord, Op, StoreError};
+use crate::types::TicketId;
+
+/// How often a timeout checks whether the dead letter before it has been dropped.
+const DEAD_LETTER_CHECK_MS: u64 = 10_000;
+const QUEUE_PAGE: usize = 64;
+
+/// Ends the turn if the user's message was sent before the open question was asked.
+pub(super) fn reject_outdated(run: &TurnRun, found: &mut OpenConversation, ctx: &Ctx) -> Exit<()> {
+    let is_retried = run.scope.retried.is_some();
+    let is_outdated = match &*found {
+        OpenConversation::Nothing | OpenConversation::Garbage(_) => false,
+        OpenConversation::Stored(stored) if stored.stub.is_some() || run.has_given(stored) => false,
+        _ if found.is_busy() || run.scope.journaled().is_none() => false,
+        _ => found.opened().map_or(is_retried, |opened| run.scope.first_ticket() < opened),
+    };
+    if !is_outdated {
+        return Ok(());
+    }
+    let (name, _) = run.scope.found_conversation().unwrap_or_default();
+    if is_retried {
+        return Err(stay_dead(
+            run,
+            "the message is not an answer to the question that is open now",
+        ));
+    }
+    run.report_unhandled(&name);
+    let why = "the user sent this message before the open question was asked";
+    run.scope.keep_message(ctx.message(), why);
+    Err(found.unchanged())
+}
+
+/// Makes a retried dead letter that has no recipient a dead letter again.
+pub(super) fn stay_dead(run: &TurnRun, why: &str) -> End {
+    let source = std::sync::Arc::new(NoRetry::new(format!("{why}; drop this dead letter")));
+    let (chat, route) = (run.chat(), "retry".to_owned());
+    End::Failed(crate::bot::error::RuntimeError::Handler {
+        chat,
+        route,
+        attempt: run.attempt,
+        source,
+    })
+}
+
+/// Calls `visit` for each message that waits behind this turn.
+async fn scan_queue(run: &TurnRun, mut visit: impl FnMut(TicketId, &JournalRecord)) -> Exit<()> {
+    let Some(mut after) = run.scope.journaled().filter(|_| run.runtime.has_version_11()) else {
+        return Ok(());
+    };
+    loop {
+        let page =
+            match run.runtime.store.waiting_messages(run.scope.chat(), after, QUEUE_PAGE).await {
+                Err(StoreError::Unsupported { .. }) => Vec::new(),
+                page => page.map_err(|source| run.scope.read_error(source))?,
+            };
+        let Some((last, _)) = page.last().filter(|(last, _)| *last > after) else { return Ok(()) };
+        after = *last;
+        page.iter().for_each(|(ticket, record)| visit(*ticket, record));
+    }
+}
+
+/// Prevents the queued messages from answering this turn's question, which the user could not have expected.
+pub(super) async fn outdate_queue(run: &TurnRun) -> Exit<()> {
+    scan_queue(run, |ticket, _| run.scope.waits.lock().answers_from = ticket.0 + 1).await
+}
+
+/// Ends a deadline's turn if an answer or signal arrived in time, and has failed.
+pub(super) async fn await_dead_letter(run: &TurnRun, found: &mut OpenConversation) -> Exit<()> {
+    let has_input = |wait: &OpenWait| wait.awaited.is_question() || !wait.signals().is_empty();
+    let wait = found.wait().filter(|wait| wait.timeouts.is_some() && has_input(wait));
+    let Some((wait, opened)) = wait.zip(found.opened()) else { return Ok(()) };
+    let ends_wait = |ticket: Option<TicketId>, record: &JournalRecord| {
+        let Ok(Journaled { message, retried, .. }) = Journaled::decode(&record.body) else {
+            return false;
+        };
+        let is_awaited = match &*message.kind {
+            KIND_SIGNAL => wait.signals().iter().any(|name| message.extra["name"] == *name),
+            kind => wait.awaited.is_question() && !kind.starts_with(OWN_KINDS),
+        };
+        is_awaited && retried.or(ticket).is_some_and(|first| first.0 >= opened)
+    };
+    let (store, chat) = (&run.runtime.store, run.scope.chat().canonical());
+    let failed = |source| run.scope.read_error(source);
+    let mut letters = store.dead_letter_summaries().await.map_err(failed)?;
+    letters.retain(|letter| letter.record.chat == chat && letter.ticket.0 >= opened);
+    if !letters.is_empty() {
+        letters = store.dead_letters().await.map_err(failed)?;
+    }
+    let mut is_pending = letters
+        .iter()
+        .any(|one| one.record.chat == chat && ends_wait(Some(one.ticket), &one.record));
+    // A letter that has just been retried is behind this deadline.
+    scan_queue(run, |_, record| is_pending |= ends_wait(None, record)).await?;
+    if !is_pending {
+        return Ok(());
+    }
+    run.scope
+        .write_at_end(Op::set_deadline(run.scope.chat(), store.now_ms() + DEAD_LETTER_CHECK_MS));
+    Err(found.unchanged())
+}
