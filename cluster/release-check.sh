@@ -6,12 +6,12 @@
 # defaults The library and the binary type-check with the default features, and without the features that
 #          the tests enable in dependencies.
 # tests    The tests of the `release` profile pass: benchmarks, containers and the release files.
-# package  `cargo package` builds and verifies the crate, which contains no tests. The project that
-#          `botmesh new --lang rust` writes depends on that package, passes its test, and runs `up`.
+# package  Both crates from `cargo package` build, and contain no tests. The project that
+#          `botmesh new --lang rust` writes depends on those packages, passes its test, and runs `up`.
 # fresh    A new crate without our lock file depends on the last commit through a git URL. It resolves
 #          the tested openraft, and runs the README's bot with `up`. The examples of the last release
 #          still compile.
-# rustdoc  The package's API documentation builds as on docs.rs, without warnings such as broken links.
+# rustdoc  The packages' API documentation builds as on docs.rs, without warnings such as broken links.
 # python   `pip install clients/python` installs the SDK without a binary.
 # macos    The library and the binary type-check for Apple silicon. Needs micromamba, which installs the
 #          toolchain.
@@ -41,7 +41,7 @@ shared_cargo() {
     --config 'profile.dev.package."*".opt-level=0' \
     --config 'profile.dev.package."*".codegen-units=1' \
     --config 'profile.dev.package."*".debug-assertions=false' \
-    --config 'profile.dev.package.botmesh.codegen-units=16' \
+    --config=profile.dev.package.{botmesh,botmesh-cluster}.codegen-units=16 \
     --config 'profile.dev.package.argon2.opt-level=3' \
     --config 'profile.dev.package.argon2.overflow-checks=false' \
     --config=profile.dev.package.{clap_builder,openraft,tokio}.debug-assertions=true "$@"
@@ -60,16 +60,20 @@ unpack() {
   mv "$work/$1.partial" "$work/$1"
 }
 
-# Packages the crate with these options, and unpacks it into $work/crate. If the package is unchanged, the
+# Packages both crates, and unpacks them into $work/crate. If the packages are unchanged, the
 # files there stay as they are, so that cargo does not compile them again.
 unpack_crate() {
-  local file="$shared/package/botmesh-$version.crate"
-  shared_cargo package --locked --allow-dirty --package botmesh --features "$features" "$@"
-  cmp -s "$file" "$work/unpacked.crate" && return
+  local files=("$shared"/package/{botmesh,botmesh-cluster}-"$version.crate")
+  shared_cargo package --locked --allow-dirty --package botmesh-cluster --package botmesh --no-verify
+  cat "${files[@]}" | cmp -s - "$work/unpacked.crate" && return
   rm -rf "$work/crate"
-  mkdir "$work/crate"
-  tar -x -z -m -f "$file" -C "$work/crate" --strip-components 1
-  cp "$file" "$work/unpacked.crate"
+  mkdir -p "$work/crate/src/cluster"
+  tar -x -z -m -f "${files[0]}" -C "$work/crate" --strip-components 1
+  tar -x -z -m -f "${files[1]}" -C "$work/crate/src/cluster" --strip-components 1
+  # This version of botmesh-cluster is not in the registry yet.
+  sed -i '/^\[dependencies.botmesh-cluster\]/a path = "src/cluster"' "$work/crate/Cargo.toml"
+  (cd "$work/crate" && shared_cargo update --workspace)
+  cat "${files[@]}" >"$work/unpacked.crate"
 }
 
 # Prints the openraft crates of a lock file with their versions.
@@ -111,7 +115,7 @@ package() {
   extra=$(find "$work/crate" -name tests -o -name tests.rs -o -name '*_tests.rs' -o -name benches)
   [[ -z "$extra" ]] || fail "the package contains tests or benchmarks: $extra"
   rm -rf "$work/my-bot"
-  # The verification has built this binary from the package.
+  (cd "$work/crate" && shared_cargo build --locked --features "$features")
   "$shared/debug/botmesh" new "$work/my-bot" --lang rust --sdk "$work/crate" >/dev/null
   (
     cd "$work/my-bot"
@@ -160,8 +164,9 @@ TOML
 }
 
 rustdoc() {
-  unpack_crate --no-verify
-  (cd "$work/crate" && RUSTDOCFLAGS="-D warnings" shared_cargo doc --locked --no-deps --lib --features "$features")
+  unpack_crate
+  (cd "$work/crate" && RUSTDOCFLAGS="-D warnings" shared_cargo doc --locked --no-deps --lib \
+    --package botmesh --package botmesh-cluster --features "$features")
 }
 
 python() {

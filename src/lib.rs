@@ -171,50 +171,34 @@
 //! - [`tls`]: encryption between nodes.
 //! - [`supervise`]: the parent process that reports crashes for fast failover.
 
-#[cfg(not(any(target_os = "linux", target_os = "macos")))]
-compile_error!(
-    "Botmesh supports only Linux and macOS. On Windows, build and run it in WSL 2: \
-     https://learn.microsoft.com/windows/wsl/install"
-);
-
 pub mod bot;
 pub mod cli;
-#[doc(hidden)]
-pub mod clock;
 #[doc(hidden)]
 pub mod codec;
 #[doc(hidden)]
 pub mod config;
 pub mod content;
 pub mod coordinator;
-mod env;
 #[doc(hidden)]
 pub mod group;
 pub mod handler;
 pub mod http;
-mod json_log;
-#[doc(hidden)]
-pub mod machine;
-mod memory;
-mod permissions;
-mod platform;
 pub mod provider;
-pub mod raft;
-mod redact;
 pub mod remote;
 pub mod store;
-pub mod supervise;
-mod task;
 #[cfg(feature = "test-util")]
 pub mod testing;
-pub mod tls;
 mod trace;
 pub mod types;
-mod watch;
 
 /// The version of axum that [`App::routes`] and [`Bot::router`] use.
 pub use axum;
 pub use bot::{Bot, BotBuilder, Convo, Ctx, Flow, FlowId, Next, Result, Route};
+#[doc(hidden)]
+pub use botmesh_cluster::{clock, machine};
+use botmesh_cluster::{env, json_log, memory, permissions, platform, redact, task, watch};
+#[doc(inline)]
+pub use botmesh_cluster::{raft, supervise, tls};
 pub use cli::{App, main_with, run};
 pub use content::Content;
 /// The version of jiff whose types [`Ask::date`](bot::Ask::date) and [`Ask::time`](bot::Ask::time) return.

@@ -11,7 +11,7 @@ use super::output::{say, with_progress};
 use crate::env;
 use crate::group::file_records;
 use crate::raft::backup::Contents;
-use crate::raft::backup::verification::verify_all;
+use crate::raft::backup::verification::{Inventory, verify_all};
 use crate::raft::storage::snapshot;
 
 /// The subcommands of `backup`.
@@ -74,20 +74,14 @@ pub(crate) async fn verify(args: &VerifyArgs) -> Result<String, Failure> {
 }
 
 fn summarize(args: &VerifyArgs, contents: &Contents) -> String {
-    let Contents { meta, machine, missing } = contents;
+    let Contents { machine, missing, .. } = contents;
     let (file, last, version) = (args.file.to_string_lossy(), contents.last(), machine.level());
     // A pipe has no size.
     let bytes = args.file.metadata().ok().filter(|found| found.is_file()).map(|found| found.len());
     let seconds = i64::try_from(machine.now_ms() / 1000).ok().filter(|seconds| *seconds > 0);
     let time = seconds.and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
     let time = time.map(|time| time.to_string());
-    let members = meta.last_membership.membership().nodes();
-    let members: Vec<&str> = members.map(|(_, peer)| peer.name.as_str()).collect();
-    let tables = &machine.tables;
-    let mut namespaces: Vec<String> =
-        tables.prefixes.iter().map(|(prefix, _)| prefix.to_string()).collect();
-    namespaces.sort();
-    let (rows, queued, dead) = (tables.rows.len(), tables.journal.len(), tables.dead.len());
+    let Inventory { members, namespaces, rows, queued, dead } = Inventory::of(contents);
     let files = file_records::list(&machine.file_rows()).len() - missing.len();
     let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
     if args.json {

@@ -22,9 +22,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use super::blobs::{BlobError, BlobId, Blobs, MemoryBlobs};
 use super::file_records::{self, FileKey};
-use super::{Deadlines, ExecuteError, Group, PermitAnswer, PermitLedger, Unavailable, Wakeups};
+use super::{
+    BlobError, BlobId, Blobs, Deadlines, ExecuteError, Group, MemoryBlobs, PermitAnswer,
+    PermitLedger, Unavailable, Wakeups,
+};
 use crate::clock::{BootInstant, Clock, SystemClock};
 use crate::machine::{
     Batch, BatchReply, ClientId, Command, Effect, LEVEL, LEVEL_DURABLE_STEPS, Limits, Machine,
@@ -193,6 +195,8 @@ impl Inner {
         state.index += 1;
         let State { machine, deadlines, index, effects, next_deadline_ms, .. } = state;
         let reply = machine.apply(*index, &batch, effects);
+        #[cfg(test)]
+        machine.check_invariants();
         let effects = std::mem::take(effects);
         let before = std::mem::replace(next_deadline_ms, machine.next_deadline_ms());
         if deadlines.observe(&effects, self.clock.now()) || before != *next_deadline_ms {

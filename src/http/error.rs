@@ -248,8 +248,8 @@ impl ApiError {
             | Self::NotExecuted(Unavailable::Overloaded { .. }) => "overloaded",
             Self::NotExecuted(Unavailable::NoQuorum { .. }) => "no_quorum",
             Self::NotExecuted(Unavailable::Timeout { .. }) => "timeout",
-            Self::NotExecuted(Unavailable::NotServing { .. }) => "not_serving",
             Self::NotExecuted(Unavailable::TooNew { .. }) => "upgrade_needed",
+            Self::NotExecuted(_) => "not_serving",
             Self::OutcomeUnknown(_) => "outcome_unknown",
             Self::Defect => "defect",
         }

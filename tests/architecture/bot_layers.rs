@@ -52,6 +52,6 @@ fn the_folders_of_the_bot_import_only_lower_layers() {
         assert!(folders.count() <= 1, "the folders of one layer could form a cycle: {parts:?}");
         layers.extend(parts.into_iter().map(|part| (part, at)));
     }
-    let faults = upward_imports(&library(), &layers);
+    let faults = upward_imports(&library("src"), &layers);
     assert!(faults.is_empty(), "against the layers of {MAP}:\n{}", faults.join("\n"));
 }

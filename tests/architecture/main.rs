@@ -19,6 +19,8 @@ use std::path::{Path, PathBuf};
 /// Has the tables of layers and of crates.
 const MAP: &str = "docs/internals/map.md";
 
+const CLUSTER_CRATE: &str = "src/cluster";
+
 /// What the pure machine may not touch.
 const IMPURE: &[&str] =
     &["tokio", "rand", "Instant", "SystemTime", "f32", "f64", "thread", "async", "println"];
@@ -47,9 +49,14 @@ fn sources(dir: &Path) -> Vec<(PathBuf, String)> {
     found
 }
 
-/// The folder or file directly under `src/`.
+/// Returns the path below the crate's root. Both crates use the same module paths.
+fn in_crate(path: &Path) -> &Path {
+    path.strip_prefix(CLUSTER_CRATE).or_else(|_| path.strip_prefix("src")).unwrap()
+}
+
+/// The folder or file directly under the crate's root.
 fn layer(path: &Path) -> String {
-    let part = path.components().nth(1).unwrap().as_os_str().to_str().unwrap();
+    let part = in_crate(path).components().next().unwrap().as_os_str().to_str().unwrap();
     part.trim_end_matches(".rs").to_owned()
 }
 
@@ -183,12 +190,13 @@ fn layers_import_only_what_the_table_allows() {
 /// Who wants to read one of these files has to read all of them.
 const CIRCLE_MAX: usize = 3;
 
-/// Returns each file of the library as its path below `src` and its code.
-fn library() -> Vec<(String, String)> {
+/// Returns each file of the crate in `folder` as its path below that folder and its code.
+fn library(folder: &str) -> Vec<(String, String)> {
     let mut read = Vec::new();
-    for (path, text) in sources(&root().join("src")) {
-        let below = path.strip_prefix("src").unwrap().to_str().unwrap().to_owned();
+    for (path, text) in sources(&root().join(folder)) {
+        let below = in_crate(&path).to_str().unwrap().to_owned();
         if below != "main.rs"
+            && path == Path::new(folder).join(&below)
             && let Some(code) = code(&path, &text)
         {
             read.push((below, code));
@@ -199,11 +207,27 @@ fn library() -> Vec<(String, String)> {
 
 #[test]
 fn files_need_each_other_in_no_large_circle() {
-    let read = library();
-    let sources = read.iter().map(|(path, code)| (&**path, &**code));
-    let circles = circles::Imports::read(sources).circles();
-    let large: Vec<_> = circles.into_iter().filter(|circle| circle.len() > CIRCLE_MAX).collect();
-    assert!(large.is_empty(), "files that all import each other: {large:#?}");
+    for read in ["src", CLUSTER_CRATE].map(library) {
+        let sources = read.iter().map(|(path, code)| (&**path, &**code));
+        let circles = circles::Imports::read(sources).circles();
+        let large: Vec<_> =
+            circles.into_iter().filter(|circle| circle.len() > CIRCLE_MAX).collect();
+        assert!(large.is_empty(), "files that all import each other: {large:#?}");
+    }
+}
+
+#[test]
+fn the_cluster_crate_logs_under_public_targets() {
+    let direct = regex::Regex::new(
+        r"tracing::(\{[^}]*)?\b(trace|debug|info|warn|error|event|\w*span|instrument)\b",
+    )
+    .unwrap();
+    for (path, code) in library(CLUSTER_CRATE) {
+        assert!(
+            path == "log.rs" || !direct.is_match(&code),
+            "{path}: use the macros of {CLUSTER_CRATE}/log.rs"
+        );
+    }
 }
 
 #[test]

@@ -35,7 +35,21 @@ const TERMS: &[(&str, &str)] = &[
 ];
 
 /// Modules that rustdoc hides. Users see their errors and log lines, but not their documentation.
-const HIDDEN: &[&str] = &["clock", "codec", "config", "group", "machine"];
+const HIDDEN: &[&str] = &[
+    "clock",
+    "codec",
+    "config",
+    "env",
+    "group",
+    "json_log",
+    "machine",
+    "memory",
+    "permissions",
+    "platform",
+    "redact",
+    "task",
+    "watch",
+];
 
 struct Checker {
     terms: Vec<(Regex, &'static str)>,
@@ -64,6 +78,11 @@ impl Checker {
     }
 }
 
+fn is_hidden(attributes: &[syn::Attribute]) -> bool {
+    let mut lists = attributes.iter().filter_map(|attribute| attribute.meta.require_list().ok());
+    lists.any(|list| list.path.is_ident("doc") && list.tokens.to_string() == "hidden")
+}
+
 /// Collects the string literals and the public documentation of a source file.
 struct UserText {
     with_docs: bool,
@@ -78,7 +97,10 @@ impl UserText {
     }
 
     fn docs(&mut self, visibility: &syn::Visibility, attributes: &[syn::Attribute]) {
-        if self.with_docs && matches!(visibility, syn::Visibility::Public(_)) {
+        if self.with_docs
+            && !is_hidden(attributes)
+            && matches!(visibility, syn::Visibility::Public(_))
+        {
             let lines = attributes.iter().filter_map(|attribute| match &attribute.meta {
                 syn::Meta::NameValue(syn::MetaNameValue {
                     value: syn::Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(line), .. }),
@@ -104,14 +126,14 @@ impl<'a> Visit<'a> for UserText {
             syn::Item::Fn(it) => self.docs(&it.vis, &it.attrs),
             syn::Item::Struct(it) => self.docs(&it.vis, &it.attrs),
             syn::Item::Type(it) => self.docs(&it.vis, &it.attrs),
-            syn::Item::Enum(it) => {
+            syn::Item::Enum(it) if !is_hidden(&it.attrs) => {
                 self.docs(&it.vis, &it.attrs);
                 for variant in &it.variants {
                     self.docs(&it.vis, &variant.attrs);
                     variant.fields.iter().for_each(|field| self.docs(&it.vis, &field.attrs));
                 }
             }
-            syn::Item::Trait(it) => {
+            syn::Item::Trait(it) if !is_hidden(&it.attrs) => {
                 self.docs(&it.vis, &it.attrs);
                 for member in &it.items {
                     if let syn::TraitItem::Fn(method) = member {

@@ -47,7 +47,7 @@ impl Console {
     /// if a supervisor restarts them.
     pub fn new(node: Node, operated: Operated, secret: Secret, may_kill: bool) -> Self {
         Self {
-            used: Arc::new(Used::new(&node.inner.options.dir)),
+            used: Arc::new(Used::new(node.dir())),
             events: EventLog::default(),
             describe: Arc::new(|| Value::Null),
             backups: None,

@@ -1,4 +1,4 @@
-//! What the log decides about one chat: the part of `src/machine` that the turn protocol rests on.
+//! What the log decides about one chat: the part of `src/cluster/machine` that the turn protocol rests on.
 //!
 //! The committed state and each node's own are values of this type; a node's is the committed one
 //! of some time ago.
