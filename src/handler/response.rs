@@ -168,9 +168,16 @@ impl Reader {
             [] => {
                 Err(crashed("the body is empty and has no length; to do nothing, respond with 204"))
             }
-            _ => Field::parse(&self.buffer)
-                .and_then(Outcome::read)
-                .map_err(|invalid| HandlerError::Response(invalid).into()),
+            _ => {
+                Field::parse(&self.buffer).and_then(Outcome::read).map_err(
+                    |invalid| match &*invalid.field {
+                        "state" | "enter.input" => {
+                            NoRetry::new(HandlerError::Response(invalid)).into()
+                        }
+                        _ => HandlerError::Response(invalid).into(),
+                    },
+                )
+            }
         }
     }
 

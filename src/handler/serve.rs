@@ -59,6 +59,10 @@ pub(super) async fn serve(
         };
         if transcript.is_replaying() {
             let Some(result) = transcript.recall(key).filter(|_| !exchange.is_complete) else {
+                // Another request follows, so the handler should end this one without an error.
+                if !caller.is_line() {
+                    caller.respond(Err(OpError::Suspended))?;
+                }
                 return Ok(Served::Differs);
             };
             caller.respond(result)?;

@@ -170,17 +170,28 @@ pub(super) async fn append_all<F: Future<Output = Result<Vec<Revision>, CommitEr
     with: Vec<Op>,
     commit: impl FnOnce(Vec<Op>) -> F,
 ) -> Result<(), CommitError> {
-    let (mut records, expect) = {
-        let mut copy = host.ledger().copy.lock();
-        copy.is_stale = true;
-        (copy.records.clone(), copy.revision.map_or(Expect::Absent, Expect::Revision))
-    };
+    let mut records = host.ledger().copy.lock().records.clone();
     for record in new.iter().filter(|record| record.is_effect()) {
         records.retain(|old| {
             old.outcome != Outcome::Begun || !old.is_call(&record.owner, &record.name, record.nth)
         });
     }
     records.extend_from_slice(new);
+    replace(host, records, with, commit).await
+}
+
+/// Like [`append_all`], but replaces all records.
+pub(super) async fn replace<F: Future<Output = Result<Vec<Revision>, CommitError>>>(
+    host: &dyn Host,
+    records: Vec<Record>,
+    with: Vec<Op>,
+    commit: impl FnOnce(Vec<Op>) -> F,
+) -> Result<(), CommitError> {
+    let expect = {
+        let mut copy = host.ledger().copy.lock();
+        copy.is_stale = true;
+        copy.revision.map_or(Expect::Absent, Expect::Revision)
+    };
     let value = record::encode(&records);
     let (bytes, ttl_ms) = (value.len(), host.occurrence().map(|_| JOB_TTL_MS));
     let put = Op::Put { row: host.ledger_row(), value, expect, ttl_ms };

@@ -25,6 +25,20 @@ impl Place {
             || (self.lane.is_some() && self.lane == record.lane)
     }
 
+    /// Returns `true` if the call has the record's input, or a name like `charge_v2` for the record's `charge`.
+    ///
+    /// Code may skip a finished call, as in "create the customer unless one exists", so not every later call is suspect.
+    fn resembles(&self, record: &Record) -> bool {
+        let extends = |long: &str, short: &str| {
+            long.strip_prefix(short).is_some_and(|rest| {
+                !short.is_empty() && !rest.starts_with(|c: char| c.is_lowercase() || c.is_numeric())
+            })
+        };
+        (self.about.is_some() && self.about == record.about)
+            || extends(&self.name, &record.name)
+            || extends(&record.name, &self.name)
+    }
+
     pub(super) fn has_input_of(&self, record: &Record) -> bool {
         agree(&self.about, &record.about)
     }
@@ -107,12 +121,20 @@ impl History<'_> {
         let mut started =
             self.records.iter().filter(|old| call.after.is_some() && old.is_external());
         started
-            .find(|old| (is_replaying || is_frontier(old)) && !self.is_taken(&old.name, old.nth))
+            .find(|old| {
+                (is_replaying || is_frontier(old) || call.resembles(old))
+                    && !self.is_taken(&old.name, old.nth)
+            })
             .copied()
     }
 
     /// Returns the reason that a persistent step must not start this call, which has no record.
-    pub(super) fn objection(&self, call: &Place, is_replaying: bool) -> Option<String> {
+    pub(super) fn objection(
+        &self,
+        call: &Place,
+        is_replaying: bool,
+        precedes_signal: bool,
+    ) -> Option<String> {
         let name = &call.name;
         if is_read(name) || call.is_retry {
             return None;
@@ -121,6 +143,11 @@ impl History<'_> {
             return Some(format!(
                 "the code makes the new call {name:?} in place of the started call {other:?}, or \
                  before it; deploy the previous calls"
+            ));
+        }
+        if precedes_signal {
+            return Some(format!(
+                "the code makes the new call {name:?} before a signal that has arrived or is expected; deploy the previous calls"
             ));
         }
         // Without a wait in between, calls with one name and different inputs are the items of a loop.

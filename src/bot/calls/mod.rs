@@ -7,6 +7,7 @@
 //! | `run`, `tally` | one run of a handler, step or job: numbers its calls, and makes or replays each one |
 //! | `matching` | finds a call's record, and decides whether the code still agrees with the records |
 //! | `failure` | records an error so that a replay can rebuild it |
+//! | `handled` | stores the failures that a step has acted on |
 //! | `spill` | stores a result outside a full row |
 //! | `running` | lists the calls that are running on this replica |
 //! | `update` | records an update of user state or shared state in the update's own commit |
@@ -17,6 +18,7 @@
 
 mod error;
 pub(crate) mod failure;
+pub(crate) mod handled;
 mod key;
 pub(crate) mod ledger;
 pub(crate) mod matching;

@@ -123,6 +123,7 @@ impl Position {
             is_resumed: inner.is_resumed,
             after: None,
             is_replaying: false,
+            precedes_signal: false,
         }
     }
 }

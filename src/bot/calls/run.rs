@@ -53,6 +53,8 @@ pub(crate) struct Run {
     pub(crate) after: Option<u32>,
     /// The step has passed this point in an earlier run.
     pub(crate) is_replaying: bool,
+    /// The rest of that run has received or awaited a signal.
+    pub(crate) precedes_signal: bool,
 }
 
 /// Makes a call with the given idempotency key. Returns the result as JSON, and the idempotent operations to commit
@@ -129,12 +131,15 @@ impl Run {
             is_resumed: false,
             after: None,
             is_replaying: false,
+            precedes_signal: false,
         }
     }
 
     /// Returns a new record of this run.
     pub(super) fn record(&self, name: &str, about: Option<String>, outcome: Outcome) -> Record {
-        let by = self.host.pending_ticket();
+        // A replayed part of a step does not depend on the turn's message.
+        let by =
+            if self.is_replaying && self.after.is_some() { 0 } else { self.host.pending_ticket() };
         let (id, owner) = (crate::env::uuid().as_u64_pair().1, self.owner.clone());
         Record {
             by,
@@ -397,9 +402,11 @@ impl Attempt<'_> {
         at_most_once: bool,
         is_stream: bool,
     ) -> Result<String, CallError> {
-        let Run { after, is_replaying, .. } = *self.run;
+        let Run { after, is_replaying, precedes_signal, .. } = *self.run;
         let halt = self.run.with_history(|history| {
-            let objection = begun.is_none().then(|| history.objection(&self.place, is_replaying));
+            let objection = begun
+                .is_none()
+                .then(|| history.objection(&self.place, is_replaying, precedes_signal));
             if begun.is_some() {
                 history.tally.repeated_at = after;
             }

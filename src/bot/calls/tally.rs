@@ -52,6 +52,7 @@ impl Tally {
             self.committed.retain(|old| !is_replaced(old));
             records.append(&mut self.committed);
         }
+        self.failures.retain(|new| records.iter().all(|old| old.id != new.id));
         records.extend(self.failures.drain(..).map(|old| Record { owner: owner.clone(), ..old }));
         let own = records.iter().filter(|record| record.by == 0 && record.owner == *owner);
         self.committed = own.cloned().collect();

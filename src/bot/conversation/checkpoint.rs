@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::core::{Core, FirstAnswer, MidStep, StepPosition, Wait};
 use super::flow::AnyFlow;
 use super::identity::Changed;
-use super::log::{Awaited, Log, OpenWait};
+use super::log::{Awaited, Log, OpenWait, Outcome};
 use super::position::name_of;
 use super::shown::Shown;
 use super::trail::Trail;
@@ -270,6 +270,21 @@ impl Checkpoint {
 
     pub(crate) fn awaits_signal(&self, name: &str) -> bool {
         self.wait().is_some_and(|wait| wait.signals().iter().any(|awaited| awaited == name))
+    }
+
+    /// Opens the question again whose answer the step was working on, and returns that answer.
+    pub(crate) fn reopen_question(&mut self) -> Option<Outcome> {
+        let log = self
+            .log
+            .as_mut()
+            .filter(|log| log.wait.is_none() && log.mark.is_some_and(|mark| mark.answered))?;
+        let answer = log.undo_answer()?;
+        let question = log.outcomes.iter().filter(|one| one.awaited.is_question()).count() as u32;
+        (log.wait, log.mark, log.cause) = (Some(OpenWait::new(answer.awaited.clone())), None, None);
+        (self.waits, self.answer, self.ticket) = (Some(Waits { question, tries: 0 }), None, None);
+        // The failed code may have used the next reply ids.
+        (self.calls, self.visit) = (Some(self.mark()), self.visit.saturating_add(1));
+        Some(answer)
     }
 
     /// Records a plain first question in the log, so that a replay can compare it without having an answer.

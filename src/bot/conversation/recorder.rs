@@ -97,6 +97,14 @@ impl Recorder {
         self.log.outcomes.len() >= OUTCOMES_MAX || self.bytes >= OUTCOME_BYTES_MAX
     }
 
+    /// Returns `true` if a signal is pending, or the rest of the replay receives or awaits one.
+    pub(crate) fn expects_signal(&self) -> bool {
+        let mut ahead = self.replay.iter().flat_map(|replay| &replay.outcomes);
+        !self.log.signals.is_empty()
+            || self.goal().is_some_and(|wait| !wait.signals().is_empty())
+            || ahead.any(|outcome| outcome.signal().is_some())
+    }
+
     /// Returns the open wait of the checkpoint that is being replayed.
     pub(crate) fn goal(&self) -> Option<&OpenWait> {
         match &self.replay.as_ref()?.goal {

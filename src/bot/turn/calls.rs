@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use super::leftovers;
 use super::scope::{Scope, Stored};
 use super::state::TurnRun;
+use crate::bot::calls::handled;
 use crate::bot::calls::ledger::{Host, Ledger, Remains};
 use crate::bot::calls::record::{Mark, Owner};
 use crate::bot::calls::run::Run;
@@ -120,6 +121,7 @@ impl<S> Convo<S> {
         Ok(Run {
             after,
             is_replaying,
+            precedes_signal: is_replaying && core.expects_signal(),
             ..core.calls.run(self.turn_scope()?, &core.id, core.step().0)
         })
     }
@@ -143,6 +145,15 @@ impl<S> Convo<S> {
 }
 
 impl Scope {
+    /// Stores the failures that a persistent step has handled. Returns `false` if they are not stored yet.
+    pub(super) async fn store_failures(&self, core: &Core) -> bool {
+        let Some(tally) = core.calls.tally().filter(|_| core.is_logged()) else { return true };
+        let stored = Box::pin(handled::store(self, &tally)).await;
+        stored
+            .inspect_err(|error| tracing::debug!(%error, "failed to store a call's failure"))
+            .is_ok()
+    }
+
     /// Returns the run of this message's hooks and handler.
     pub(crate) fn handler_run(self: &Arc<Self>) -> Run {
         let owner = Owner::Message(self.first_ticket());

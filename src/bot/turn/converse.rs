@@ -10,6 +10,7 @@ use super::early_commit::Progress;
 use super::run_step::{Driven, drive};
 use super::state::{End, Exit, Fresh, Mismatch, OpenConversation, TurnRun};
 use super::{cleanup, replay};
+use crate::bot::calls::handled;
 use crate::bot::command::is_typed;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::code::{BeginError, Ended, StartPoint};
@@ -186,10 +187,19 @@ impl TurnRun {
     /// Ends the turn without a retry if every attempt would fail in the same way.
     async fn persistent_step_failed(&self, core: &Core, error: RuntimeError) -> End {
         let is_full = core.calls.with_tally(|tally| tally.is_full);
-        match replay::changed_error(core) {
+        match replay::changed_error(self, core) {
             Some(why) => End::Mismatch(Mismatch::Binding(why)),
             None if is_full && !core.is_replaying() => self.abort(error).await,
-            None => End::Failed(error),
+            None => {
+                if let Some(tally) = core.calls.tally().filter(|_| !core.is_replaying())
+                    && let Err(error) =
+                        handled::withdraw(&*self.scope, &tally, core.position(), &error.to_string())
+                            .await
+                {
+                    tracing::warn!(chat = %self.scope.shown(), %error, "failed to withdraw a call's failure; the next attempt replays it");
+                }
+                End::Failed(error)
+            }
         }
     }
 

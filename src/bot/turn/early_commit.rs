@@ -154,7 +154,10 @@ impl Progress {
     }
 
     async fn commit(self: Arc<Self>) -> Result<(), LostReason> {
-        let calls = std::mem::take(&mut *self.scope.calls.awaiting_checkpoint.lock());
+        let mut calls = std::mem::take(&mut *self.scope.calls.awaiting_checkpoint.lock());
+        if !self.scope.store_failures(&self.core).await {
+            calls.clear();
+        }
         if !calls.is_empty() && self.refused.swap(false, Ordering::AcqRel) {
             *self.stored.lock() = None;
         }

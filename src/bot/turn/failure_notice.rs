@@ -8,8 +8,12 @@ use crate::bot::delivery::priority::OF_FAILURE;
 use crate::bot::delivery::send::back_off;
 use crate::bot::error::RuntimeError;
 use crate::bot::handle::{BotHandle, PostError};
+use crate::bot::services::dead_causes::{self, DeadCause};
+use crate::store::Consistency;
 use crate::types::{ChatKey, TicketId};
 
+/// Ends the error of a retried dead letter that has no recipient. Its user was notified when it first failed.
+pub(super) const REJECTED_RETRY: &str = "drop this dead letter";
 /// How often that is tried to be said.
 const TELL_TRIES_MAX: u32 = 5;
 
@@ -27,6 +31,11 @@ pub(crate) fn tell_of_failure(runtime: &Arc<Runtime>, chat: &str, ticket: Ticket
         (BotHandle { services: runtime.services.clone() }, format!("{OF_FAILURE}{ticket}"));
     let events = runtime.events.clone();
     runtime.tasks.spawn(async move {
+        let row = handle.services.store.read(&dead_causes::row(ticket), Consistency::Local).await;
+        let cause = row.ok().flatten().and_then(|row| serde_json::from_slice(&row.value).ok());
+        if cause.is_some_and(|cause: DeadCause| cause.error.ends_with(REJECTED_RETRY)) {
+            return;
+        }
         for attempt in 0..TELL_TRIES_MAX {
             match handle.post_as(id.clone(), &chat, content.clone()).await {
                 Ok(()) => return,

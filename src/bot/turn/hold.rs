@@ -11,6 +11,7 @@ use crate::bot::calls::matching::has_unfinished;
 use crate::bot::command::is_typed;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::checkpoint::{Checkpoint, Hold};
+use crate::bot::conversation::lent_turn::LentTurn;
 use crate::bot::conversation::log::json_of;
 use crate::bot::conversation::operator::HeldEntry;
 use crate::bot::error::RuntimeError;
@@ -30,6 +31,8 @@ const REPEAT_FOR_MS: u64 = 3_600_000;
 const ENTRY_TTL_MS: u64 = 7 * 24 * 3_600_000;
 /// A larger answer might not fit into the checkpoint.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
+const CANCEL: &str = "/cancel";
+const CANCELED: &str = "the user canceled the held conversation";
 const SENT_WHILE_HELD: &str = "the user sent this message while the conversation was held";
 
 /// Holds the chat's conversation, unless another replica has yet to try it.
@@ -46,6 +49,16 @@ pub(super) async fn hold(run: &TurnRun, mismatch: Mismatch) -> Exit {
         let found = scope.waits.lock();
         (found.held_since_ms, found.answer.clone(), found.signal.clone())
     };
+    if answer.as_ref().is_some_and(|answer| is_typed(CANCEL, &answer.text)) {
+        scope
+            .notify(
+                "cancel",
+                ConversationNotices::of(scope.message().lang.as_deref()).canceled.into(),
+            )
+            .await?;
+        leftovers::abandon(scope, CANCELED).await?;
+        return Ok(End::Over);
+    }
     if since_ms.is_none() || answer.is_some() {
         let lang = scope
             .message()
@@ -72,7 +85,14 @@ pub(super) async fn hold(run: &TurnRun, mismatch: Mismatch) -> Exit {
             false => scope.keep_message(&answer, SENT_WHILE_HELD),
         }
     }
-    let is_unchanged = signal.is_none() && earlier.as_ref() == Some(&hold);
+    // The answer may be at fault, so the next check repeats its question.
+    if has_failed && !run.is_stalled(&stored) {
+        let undone = stored.reopen_question().and_then(|outcome| outcome.message().cloned());
+        for answer in undone.into_iter().chain(hold.answer.take()) {
+            scope.keep_message(&answer, "the code failed with this answer");
+        }
+    }
+    let is_unchanged = !has_failed && signal.is_none() && earlier.as_ref() == Some(&hold);
     if let Some(signal) = signal.filter(|_| !run.is_its(&stored)) {
         stored.log.get_or_insert_default().signals.push(signal);
     }
@@ -111,12 +131,12 @@ fn schedule_check(run: &TurnRun, stored: &Checkpoint, hold: &Hold) {
 pub(super) async fn cancel(run: &TurnRun, found: &mut OpenConversation, ctx: &Ctx) -> Exit<()> {
     let OpenConversation::Stored(stored) = found else { return Ok(()) };
     if !run.is_canceled(&run.options_of(stored), &stored.conversation, ctx).await? {
-        if !is_typed("/cancel", ctx.text()) {
+        if !is_typed(CANCEL, ctx.text()) {
             return Ok(());
         }
         run.scope.notify("cancel", ConversationNotices::of(ctx.lang()).canceled.into()).await?;
     }
-    leftovers::abandon(&run.scope, "the user canceled the held conversation").await?;
+    leftovers::abandon(&run.scope, CANCELED).await?;
     Err(End::Over)
 }
 
@@ -128,12 +148,11 @@ pub(super) async fn answer(run: &TurnRun, stored: Checkpoint, ctx: &mut Ctx) -> 
         return Ok(run.resume(stored, ctx).await);
     }
     // The user has not seen the next question yet, so this message cannot answer it.
-    let end = resume(run, stored).await?;
-    if matches!(end, End::Over) {
-        return Ok(End::Unanswered);
-    }
     run.scope.keep_message(ctx.message(), SENT_WHILE_HELD);
-    Ok(end)
+    match resume(run, stored).await? {
+        End::Over => Ok(End::Unanswered),
+        end => Ok(end),
+    }
 }
 
 /// Runs the periodic check of a held conversation.
@@ -151,35 +170,41 @@ pub(super) async fn check(run: &TurnRun, stored: Checkpoint) -> Exit {
 async fn resume(run: &TurnRun, mut stored: Checkpoint) -> Exit {
     let mut ctx = run.ctx();
     late::outdate_queue(run).await?;
-    let end = match stored.held.as_ref().and_then(|hold| hold.answer.clone()) {
-        Some(answer) => {
+    let answer = stored.held.as_ref().and_then(|hold| hold.answer.clone());
+    stored.log_first_question();
+    if let Some((log, answer)) =
+        stored.log.as_mut().filter(|log| log.outcomes.is_empty()).zip(answer.as_ref())
+    {
+        log.lang = log.lang.take().or_else(|| answer.lang.clone());
+    }
+    run.scope.waits.lock().held_answer.clone_from(&answer);
+    let (live, _) = run.take_over(stored, &mut ctx).await?;
+    let core = live.core.clone();
+    core.expect_answer();
+    let end = match (run.restore(live, &ctx).await, answer) {
+        (Restored::AtWait(live), Some(answer)) => {
             ctx.set_heard(answer);
-            run.resume(stored, &mut ctx).await
+            run.answered(live, &ctx).await
         }
-        None => {
-            stored.log_first_question();
-            let (live, _) = run.take_over(stored, &mut ctx).await?;
-            live.core.expect_answer();
-            match run.restore(live, &ctx).await {
-                Restored::AtWait(live) if live.core.is_busy() => End::Waits(live),
-                Restored::AtWait(live) => {
-                    run.repeat_question(OpenConversation::Memory(live), &mut ctx).await
-                }
-                Restored::Moved(end) => end,
-            }
+        (Restored::AtWait(live), None) if live.core.is_busy() => End::Waits(live),
+        (Restored::AtWait(live), None) => {
+            run.repeat_question(OpenConversation::Memory(live), &mut ctx).await
         }
+        (Restored::Moved(end @ (End::Waits(_) | End::Over)), Some(answer)) => {
+            run.scope.keep_unanswered(&answer);
+            end
+        }
+        (Restored::Moved(end), _) => end,
     };
     Ok(match end {
-        End::Unanswered => {
-            run.scope.keep_message(
-                ctx.message(),
-                "the conversation ended without asking for this answer",
-            );
-            End::Over
-        }
         End::Failed(error) if error.service_failure().is_none() => {
             run.drop_step_effects(|_| true, true);
-            End::Mismatch(Mismatch::Failure(format!("the code fails: {}", cause(&error))))
+            let why = format!("the code fails: {}", cause(&error));
+            End::Mismatch(if core.is_replaying() {
+                Mismatch::Binding(why)
+            } else {
+                Mismatch::Failure(why)
+            })
         }
         end => end,
     })

@@ -294,12 +294,11 @@ impl<'a> Inbound<'a> {
     /// Ends the turn with the conversation that the handler has entered, if any. It replaces `found`.
     async fn enter_if_requested(&mut self, found: &mut OpenConversation) -> Exit<()> {
         let Some(entering) = self.ctx.take_entering() else { return Ok(()) };
-        if found.is_held() {
-            Box::pin(leftovers::abandon(
-                &self.run.scope,
-                "another flow replaced the held conversation",
-            ))
-            .await?;
+        if found.is_held()
+            || matches!(found, OpenConversation::Stored(stored) if stored.waits.is_none())
+        {
+            Box::pin(leftovers::abandon(&self.run.scope, "another flow replaced the conversation"))
+                .await?;
         }
         let _replaced = found.take();
         Err(self.run.enter(entering, &self.ctx).await)

@@ -2,6 +2,7 @@
 //!
 //! Tickets grow in the order of arrival, and a retried dead letter remembers its first one.
 
+use super::failure_notice::REJECTED_RETRY;
 use super::state::{End, Exit, OpenConversation, TurnRun};
 use crate::bot::calls::ledger::Host;
 use crate::bot::context::Ctx;
@@ -12,8 +13,9 @@ use crate::bot::error::NoRetry;
 use crate::store::{JournalRecord, Op, StoreError};
 use crate::types::TicketId;
 
-/// How often a timeout checks whether the dead letter before it has been dropped.
-const DEAD_LETTER_CHECK_MS: u64 = 10_000;
+/// How often a timeout checks whether the dead letter before it has been dropped. The time grows with its delay.
+const CHECK_MS_MIN: u64 = 10_000;
+const CHECK_MS_MAX: u64 = 3_600_000;
 const QUEUE_PAGE: usize = 64;
 
 /// Ends the turn if the user's message was sent before the open question was asked.
@@ -43,7 +45,7 @@ pub(super) fn reject_outdated(run: &TurnRun, found: &mut OpenConversation, ctx: 
 
 /// Makes a retried dead letter that has no recipient a dead letter again.
 pub(super) fn stay_dead(run: &TurnRun, why: &str) -> End {
-    let source = std::sync::Arc::new(NoRetry::new(format!("{why}; drop this dead letter")));
+    let source = std::sync::Arc::new(NoRetry::new(format!("{why}; {REJECTED_RETRY}")));
     let (chat, route) = (run.chat(), "retry".to_owned());
     End::Failed(crate::bot::error::RuntimeError::Handler {
         chat,
@@ -105,7 +107,8 @@ pub(super) async fn await_dead_letter(run: &TurnRun, found: &mut OpenConversatio
     if !is_pending {
         return Ok(());
     }
-    run.scope
-        .write_at_end(Op::set_deadline(run.scope.chat(), store.now_ms() + DEAD_LETTER_CHECK_MS));
+    let due_ms = wait.timeouts.and_then(|timeouts| timeouts.deadline_ms()).unwrap_or_default();
+    let delay = (store.now_ms().saturating_sub(due_ms) / 2).clamp(CHECK_MS_MIN, CHECK_MS_MAX);
+    run.scope.write_at_end(Op::set_deadline(run.scope.chat(), store.now_ms() + delay));
     Err(found.unchanged())
 }

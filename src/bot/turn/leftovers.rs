@@ -5,7 +5,7 @@ use super::state::Exit;
 use super::stored;
 use crate::bot::calls::record::Record;
 use crate::bot::conversation::checkpoint::Checkpoint;
-use crate::bot::conversation::log::{Log, json_of};
+use crate::bot::conversation::log::{Log, Outcome, json_of};
 use crate::bot::conversation::operator::{Leftover, StartedCall};
 use crate::store::row_kinds::{LEFTOVERS, digest};
 use crate::store::{Expect, Op};
@@ -69,12 +69,16 @@ pub(super) fn of_inputs(scope: &Scope) -> Vec<Op> {
     writes.chain(unused.into_iter().filter_map(of_messages)).collect()
 }
 
-/// Returns the started calls, the signals and the unused answer of a checkpoint's step.
+/// Returns the started calls, the signals and the answers of a checkpoint's step.
 pub(super) fn of(scope: &Scope, stored: &Checkpoint) -> Leftover {
+    let answers = stored.log.iter().flat_map(|log| &log.outcomes).filter_map(Outcome::message);
     Leftover {
         calls: StartedCall::list(&scope.calls.records_of(&stored.owner())),
         signals: stored.log.iter().flat_map(Log::all_signals).cloned().collect(),
-        messages: stored.held.iter().filter_map(|hold| hold.answer.clone()).collect(),
+        messages: answers
+            .chain(stored.held.iter().flat_map(|hold| &hold.answer))
+            .cloned()
+            .collect(),
         ..Leftover::default()
     }
 }

@@ -11,7 +11,7 @@ use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::code::StartPoint;
 use crate::bot::conversation::core::{Core, Replay};
 use crate::bot::conversation::identity::{CHANGES_MAX, Changed};
-use crate::bot::conversation::log::{Awaited, Log, Mark, Outcome};
+use crate::bot::conversation::log::{Awaited, Log, Mark, OpenWait, Outcome};
 use crate::bot::conversation::recorder::Goal;
 use crate::bot::error::RuntimeError;
 use crate::bot::events::{Event, HandoverOutcome};
@@ -128,12 +128,17 @@ pub(super) async fn rerun(run: &TurnRun, live: Box<Live>) -> Exit<Box<Live>> {
         None => {
             let goal = core.replay_goal();
             let (log, dropped) = core.take_matched();
-            let difference =
-                difference(&log, dropped.first().map(|next| &next.awaited).or(goal.as_ref()));
+            let difference = difference(
+                &log,
+                dropped
+                    .first()
+                    .map(|next| &next.awaited)
+                    .or(goal.as_ref().map(|open| &open.awaited)),
+            );
             let bond = bond(run, &core, &log, &dropped, goal).filter(|_| core.is_logged());
             let bond = bond.map(|bond| format!("{difference}, but {bond}; deploy the previous code, or pass a reworded question's old text as `formerly`"));
             let forbids_rewind = run.scope.waits.lock().forbids_rewind;
-            match changed_error(&core).or(bond) {
+            match changed_error(run, &core).or(bond) {
                 Some(why) => Mismatch::Binding(why),
                 None if forbids_rewind => Mismatch::Rewindable(difference),
                 None => {
@@ -148,6 +153,7 @@ pub(super) async fn rerun(run: &TurnRun, live: Box<Live>) -> Exit<Box<Live>> {
         }
     };
     if !core.is_replaying() {
+        run.scope.store_failures(&core).await;
         let own = format!("/{}/{}.", core.id, core.step().0);
         run.drop_step_effects(|id| id.contains(&own), true);
     }
@@ -172,7 +178,7 @@ fn bond(
     core: &Core,
     log: &Log,
     dropped: &[Outcome],
-    goal: Option<Awaited>,
+    goal: Option<OpenWait>,
 ) -> Option<String> {
     let (records, position) =
         (run.scope.calls.records_of(&core.calls.owner(&core.id, core.step().0)), core.position());
@@ -183,17 +189,17 @@ fn bond(
     }
     match (dropped.iter().filter_map(Outcome::signal).chain(&log.signals).next(), goal) {
         (Some(signal), _) => Some(format!("signal {:?} has arrived", signal.name)),
-        (None, Some(Awaited::Signal(name))) if dropped.iter().any(Outcome::is_answer) => {
-            Some(format!("signal {name:?} is expected for the stored answers"))
-        }
-        _ => None,
+        (None, goal) => Some(format!("signal {:?} is expected", goal?.signals().first()?)),
     }
 }
 
 /// Returns the explanation if a replay has gone wrong right after it returned a call's error as another type.
-pub(super) fn changed_error(core: &Core) -> Option<String> {
+pub(super) fn changed_error(run: &TurnRun, core: &Core) -> Option<String> {
     let (name, after) = core.calls.tally()?.lock().inexact.clone()?;
-    (core.is_replaying() && after == core.position()).then(|| {
+    let records = run.scope.calls.records_of(&core.calls.owner(&core.id, core.step().0));
+    let has_skipped =
+        core.calls.with_tally(|tally| matching::overtaken(&records, tally, after)).is_some();
+    ((core.is_replaying() || has_skipped) && after == core.position()).then(|| {
         format!(
             "the code took another path after the replayed error of call {name:?}, whose type \
              cannot be rebuilt; declare that type, and also catch `OperationError` (in Rust, \
@@ -209,7 +215,12 @@ fn report_dropped(run: &TurnRun, flow: &str, core: &Core, dropped: &[Outcome]) {
         let (key, flow, step) = (run.chat(), flow.to_owned(), core.step().0.to_owned());
         run.runtime.events.emit(Event::AnswersDropped { key, flow, step, count });
     }
-    for answer in dropped.iter().filter_map(Outcome::message) {
+    // The next run can commit before the turn ends, so the answer to the open question is stored now too.
+    let open = {
+        let found = run.scope.waits.lock();
+        found.held_answer.clone().or_else(|| found.answer.as_deref().cloned())
+    };
+    for answer in dropped.iter().filter_map(Outcome::message).chain(&open) {
         run.scope.keep_message(answer, "the questions of these answers have changed");
     }
 }

@@ -253,7 +253,7 @@ impl TurnRun {
             // The answer became a dead letter. It must not fail the step again, so its question is open again.
             (None, Some(mark))
                 if mark.answered
-                    && !is_retry
+                    && !self.has_given(checkpoint)
                     && log.cause.is_none()
                     && checkpoint.held.is_none()
                     && !self.is_stalled(checkpoint) =>

@@ -51,7 +51,7 @@ pub(crate) enum Mismatch {
     Binding(String),
     /// It takes another path, and could ask again, but this turn forbids that.
     Rewindable(String),
-    /// It fails with this error, and the input that led there cannot be undone.
+    /// It matches, but then fails with this error on an input of an earlier turn.
     Failure(String),
     /// A deploy check has reached this call.
     Unrecorded(String),

@@ -3,7 +3,7 @@
 use super::Core;
 use crate::bot::calls::matching;
 use crate::bot::calls::tally::Halt;
-use crate::bot::conversation::log::{Awaited, Closure, Ending};
+use crate::bot::conversation::log::{Awaited, Closure, Ending, OpenWait};
 use crate::bot::error::ConvoError;
 
 impl Core {
@@ -61,8 +61,12 @@ impl Core {
         self.inner.lock().recorder.position()
     }
 
-    /// Returns the thing that the replayed checkpoint waits for.
-    pub(crate) fn replay_goal(&self) -> Option<Awaited> {
-        Some(self.inner.lock().recorder.goal()?.awaited.clone())
+    pub(crate) fn expects_signal(&self) -> bool {
+        self.inner.lock().recorder.expects_signal()
+    }
+
+    /// Returns the open wait of the checkpoint that is being replayed.
+    pub(crate) fn replay_goal(&self) -> Option<OpenWait> {
+        self.inner.lock().recorder.goal().cloned()
     }
 }

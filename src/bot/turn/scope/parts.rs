@@ -89,6 +89,7 @@ pub(crate) struct FoundWaits {
     /// The name and id of the conversation at the start of the turn.
     pub(crate) conversation: Option<(String, String)>,
     pub(crate) held_since_ms: Option<u64>,
+    pub(crate) held_answer: Option<Message>,
     /// The answer or signal that this turn gives to the conversation.
     pub(crate) answer: Option<Arc<Message>>,
     pub(crate) signal: Option<Signal>,
