@@ -221,8 +221,8 @@ async fn use_every_feature(bot: &Bot, user: &ScriptedUser) -> Value {
     let participant = chat.participant.iter().map(|name| format!("/{}", digest(name)));
     let name = digest(&format!("x:{}", chat.chat)) + &participant.collect::<String>();
     plant_row(bot, &format!("botmesh.sent/{name}"), "{}").await;
-    // Only long and held conversations have these.
-    for (kind, item) in [("pages", ":1"), ("leftover", ":1"), ("held", "")] {
+    // Only long or held conversations and single-use buttons have these.
+    for (kind, item) in [("pages", ":1"), ("leftover", ":1"), ("held", ""), ("single-use", ":1")] {
         plant_row(bot, &format!("botmesh.{kind}/{name}{item}"), "{}").await;
     }
     let last = if chat.participant.is_none() {

@@ -24,8 +24,11 @@ async fn hp9_a_conversation_repeats_nothing_across_waits_restarts_and_outages() 
     let entering = json!({"state": {"visits": 1}, "enter": {"name": "form", "input": [7]}});
     rig.turn_for(&ann, "start").await.end(entering).await;
     let turn = rig.turn().await;
-    let start =
-        |turn: &Turn| ["id", "messages", "state", "conversation"].map(|f| turn.json[f].clone());
+    let start = |turn: &Turn| {
+        let mut fields = ["id", "messages", "state", "conversation"].map(|f| turn.json[f].clone());
+        fields[3]["caught_up"].take();
+        fields
+    };
     let first = start(&turn);
     assert_eq!(
         (&first[2], &first[3]["name"], &first[3]["input"]),

@@ -22,6 +22,7 @@ from .errors import OperationError
 ErrorTypes = Union[type[Exception], Iterable[type[Exception]]]
 """One exception class, or several."""
 
+CAUSES_MAX = 4
 DATA_BYTES_MAX = 4096
 ERROR_CHARACTERS_MAX = 2000
 GROUP: Any = getattr(builtins, "BaseExceptionGroup", ())
@@ -64,6 +65,22 @@ def leaves(error: Any) -> list[BaseException]:
 
 def record(error: Exception, declared: Declared) -> tuple[dict[str, Any], Exception]:
     """Returns the fields of `once_end`, and the exception that the first run raises."""
+    fields, raised = _record_one(error, declared)
+    data, cause = fields["error_data"], error.__cause__
+    # A cause with a broken `__str__` must not hide the call's exception.
+    with suppress(Exception):
+        while isinstance(cause, Exception) and len(data.get("causes", ())) < CAUSES_MAX:
+            inner, _ = _record_one(cause, declared)
+            causes = [*data.get("causes", ()), inner["error_data"]]
+            if len(encode({**data, "causes": causes})) > DATA_BYTES_MAX:
+                break
+            data["causes"], cause = causes, cause.__cause__
+            fields["exact"] &= inner["exact"]
+    fields["exact"] &= cause is None
+    return fields, raised
+
+
+def _record_one(error: Exception, declared: Declared) -> tuple[dict[str, Any], Exception]:
     cls, is_definite = type(error), isinstance(error, declared.definite)
     parts = {**_attributes(error), "args": error.args, "_text": str(error)}
     stored: dict[str, Any] = {}
@@ -94,6 +111,18 @@ def rebuild(failure: OperationError, declared: Declared) -> OperationError:
     data = failure._response.get("error_data")
     if not isinstance(data, dict) or "classes" not in data:
         return failure
+    rebuilt = _rebuild_one(data, failure, declared)
+    if rebuilt is None:
+        return failure
+    outer = rebuilt
+    for inner in data.get("causes", ()):
+        if (cause := _rebuild_one(inner, failure, declared)) is not None:
+            outer.__cause__ = cause
+            outer = cause
+    return rebuilt
+
+
+def _rebuild_one(data: Any, failure: OperationError, declared: Declared) -> OperationError | None:
     parts = {"_text": failure._response["message"]}
     for name, packed in data["attributes"].items():
         with suppress(ValueError):
@@ -104,7 +133,7 @@ def rebuild(failure: OperationError, declared: Declared) -> OperationError:
             rebuilt._may_retry = failure.retry
             rebuilt._lost_class = None if name == data["classes"][0] else data["classes"][0]
             return rebuilt
-    return failure
+    return None
 
 
 def may_retry(error: BaseException) -> bool:

@@ -60,7 +60,8 @@ class Once:
                 try:
                     begun = await operations.send("once_begin", **self.begin, may_defer=may_defer)
                 except OperationError as failure:
-                    raise await self._replay_failure(failure, call) from None
+                    replayed = await self._replay_failure(failure, call)
+                    raise replayed from replayed.__cause__
                 if begun["status"] == "run":
                     return await self._store(await self._perform(begun["key"], call, started))
                 if begun["status"] == "unknown":

@@ -93,6 +93,24 @@ class RecordedTest(Scripted):
         for run in runs:
             self.assertEqual(run, [*map(repr, results), *map(shown, errors)])
 
+    def test_the_causes_of_an_exception_are_equal_in_every_run(self) -> None:
+        outer, middle, inner = RuntimeError("bank"), Declined("Visa", code=51), KeyError("card")
+        outer.__cause__, middle.__cause__ = middle, inner
+        inner.__cause__ = inner  # A cycle must not prevent the recording.
+        runs = set()
+
+        async def talk(c: Conversation) -> str:
+            try:
+                await c.once("charge", self.call(outer))
+            except RuntimeError as error:
+                cause = error.__cause__
+                runs.add(isinstance(cause, Declined) and (cause.code, repr(cause.__cause__)))
+            return await c.ask("A?") + await c.ask("B?")
+
+        self.start(talk)
+        self.replay_twice()
+        self.assertEqual(runs, {(51, "KeyError('card')")})
+
     def test_only_a_definite_failure_leads_to_a_new_key(self) -> None:
         outcomes = {"a": Declined("a", code=51), "b": TimeoutError(), "c": KeyError(), "d": "paid"}
 

@@ -245,6 +245,15 @@ impl Ledger {
         used.extend(records.iter().filter(|old| old.owner == *owner).map(|old| old.id));
     }
 
+    /// Returns `true` if a call of a persistent step has started and has no known outcome.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.copy
+            .lock()
+            .records
+            .iter()
+            .any(|old| old.outcome == Outcome::Begun && old.after.is_some())
+    }
+
     /// Returns `true` if the row may exist.
     pub(crate) fn has_row(&self) -> bool {
         let copy = self.copy.lock();

@@ -25,6 +25,14 @@ pub(super) async fn cancel(run: &TurnRun, found: &mut OpenConversation, ctx: &Ct
 /// Ends the conversation at its open wait.
 pub(super) async fn close(run: &TurnRun, found: OpenConversation, closure: Closure) -> Exit {
     run.scope.waits.lock().forbids_rewind = true;
+    let has_failed = matches!(&found, OpenConversation::Stored(stored) if stored.waits.is_none());
+    if has_failed || run.scope.calls.is_in_doubt() {
+        leftovers::abandon(
+            &run.scope,
+            "the conversation was canceled or timed out after a failure",
+        )
+        .await?;
+    }
     let wait = found.wait().filter(|wait| wait.cleans_up);
     let (restored, wait) = match (found, wait) {
         (OpenConversation::Memory(live), Some(wait)) => (Restored::AtWait(live), wait),
@@ -33,10 +41,6 @@ pub(super) async fn close(run: &TurnRun, found: OpenConversation, closure: Closu
         }
         (OpenConversation::Memory(live), None) => {
             run.let_go(live, closure.into()).await;
-            return Ok(End::Over);
-        }
-        (OpenConversation::Stored(stored), None) if stored.waits.is_none() => {
-            leftovers::abandon(&run.scope, "the user canceled a step that had failed").await?;
             return Ok(End::Over);
         }
         _ => return Ok(End::Over),

@@ -92,6 +92,10 @@ impl TurnRun {
 
     /// Ends a conversation that can never continue, and notifies the user.
     pub(super) async fn abort(&self, error: RuntimeError) -> End {
+        let answer = self.scope.waits.lock().answer.clone();
+        answer.inspect(|answer| {
+            self.scope.keep_message(answer, "the conversation could not continue")
+        });
         if let Err(end) = leftovers::abandon(&self.scope, &error.to_string()).await {
             return end;
         }
