@@ -161,7 +161,7 @@ async def _outcome(run: Run, operations: Operations) -> bytes | Failure:
     if isinstance(operations.outcome, Exception):
         return _failure_of(operations.outcome, operations.chat_hash)
     if operations.outcome is not None:
-        return encode(operations.outcome)
+        return operations.outcome
     # A deploy check interrupts the handler at its first new operation.
     report = log.debug if operations.is_deploy_check else log.warning
     report("the handler for %s was interrupted: %s", operations.chat_hash, operations.ended)
@@ -172,7 +172,9 @@ def _failure_of(error: BaseException, chat_hash: str) -> Failure:
     first = leaves(error)[0]
     if isinstance(first, RetryAfter):
         return Failure(429, str(first), retry_after=str(math.ceil(first.seconds)))
-    log.error("the handler for %s failed", chat_hash, exc_info=error)
+    # The node reports a held conversation once, but replays it many times.
+    report = log.debug if isinstance(first, Mismatch) else log.error
+    report("the handler for %s failed", chat_hash, exc_info=error)
     if isinstance(first, OperationError) and first._lost_class:
         first = Mismatch(
             f"cannot rebuild the recorded exception {first._lost_class}: list its class in "

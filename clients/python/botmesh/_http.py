@@ -45,7 +45,7 @@ class Node:
         self._idle: list[Connection] = []
 
     async def ask(
-        self, method: str, path: str, headers: dict[str, str], body: bytes, timeout: float
+        self, method: str, path: str, headers: dict[str, str], body: bytes, timeout: float | None
     ) -> Answer:
         """Sends one request and reads its answer; `Broken` if none came whole in time."""
         lines = [f"{method} {path} HTTP/1.1", f"Host: {self._name}"]
@@ -56,7 +56,8 @@ class Node:
         try:
             return await asyncio.wait_for(self._exchange(request), timeout)
         except (asyncio.TimeoutError, TimeoutError):
-            raise Broken(f"{self.url} did not respond within {timeout:.1f} s") from None
+            limit = "" if timeout is None else f" within {timeout:.1f} s"
+            raise Broken(f"{self.url} did not respond{limit}") from None
         except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as error:
             raise Broken(f"{self.url}: {error}") from error
 

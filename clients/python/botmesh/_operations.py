@@ -109,7 +109,7 @@ class Operations:
         self.is_deploy_check = bool((request.get("conversation") or {}).get("deploy_check"))
         self.transcript = Transcript(request)
         self.ended: str | None = None
-        self.outcome: dict[str, Any] | Exception | None = None
+        self.outcome: bytes | Exception | None = None
         """The response or error of a turn that has ended, which overrides the handler's."""
         self.has_returned = False
         self.waits: list[Any] = []
@@ -131,7 +131,7 @@ class Operations:
         self.root = asyncio.current_task()
         _tasks.lane.set(_tasks.Lane("0", self.tasks))
 
-    def end(self, message: str, outcome: dict[str, Any] | Exception | None = None) -> None:
+    def end(self, message: str, outcome: bytes | Exception | None = None) -> None:
         """Ends the turn. The first reason is kept."""
         if not self.ended:
             self.ended, self.outcome = message, outcome
@@ -161,7 +161,8 @@ class Operations:
         """Runs an operation, and returns its result."""
         if call := self._open_call():
             return await self._run(op, fields, call)
-        if op in ALLOWED_IN_CALLS:
+        # Without other tasks, nothing can overtake a wait.
+        if op in ALLOWED_IN_CALLS or (op in WAITS and not self.tasks and not self._lock.locked()):
             return await self._run(op, fields, None)
         async with self._lock:
             if self.waits and op not in WAITS:
@@ -242,7 +243,7 @@ class Operations:
             await self._reject_races(op)
             # With other tasks, the handler might not return, and the question would not be sent.
             if op == "ask" and transcript.is_caught_up and not self.tasks:
-                self.end("the conversation waits for an answer", {"wait": json.loads(body)})
+                self.end("the conversation waits for an answer", b'{"wait":%b}' % body)
                 raise self._interruption(op)
         return json.loads((await self._request(op, "POST", "", body, call)).body)["result"]
 
@@ -291,12 +292,17 @@ class Operations:
             if self.ended:
                 return None
             node, base = self._connections.to(self._url)
+            # A timer is cheaper than `asyncio.wait_for`, which would start another task.
+            task: Any = asyncio.current_task()
+            timer = task.get_loop().call_later(TIMEOUT_SECONDS, task.cancel)
             try:
-                answer = await node.ask(method, base + path, self._headers, body, TIMEOUT_SECONDS)
+                answer = await node.ask(method, base + path, self._headers, body, None)
             except Broken as error:
                 # The operation may have taken effect, so only a new attempt can continue safely.
                 self.end(f"{op} got no response ({error}): check the node and `handler_turn_url`")
                 return None
+            finally:
+                timer.cancel()
             if answer.status == 200:
                 return answer
             try:
@@ -306,7 +312,7 @@ class Operations:
                 failure = OperationError(op, "unexpected", message)
             code = failure.code if isinstance(failure, OperationError) else "failed"
             if code == "suspended":
-                self.end(str(failure), {})
+                self.end(str(failure), b"{}")
             elif code == "expired":
                 self.end(
                     f"the turn expired at `{op}`: the conversation has changed, the turn was "

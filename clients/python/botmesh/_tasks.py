@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import hashlib
+import sys
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -167,7 +168,7 @@ def _context_managers(task: Any) -> Iterator[Any]:
             if type(item) is MethodType and getattr(item, "__name__", "") == "__aexit__":
                 yield item.__self__
         # Since Python 3.14, the method and its object are separate items.
-        for method, manager in zip(stack, stack[1:]):
+        for method, manager in zip(stack, stack[1:]) if sys.version_info >= (3, 14) else ():
             if callable(method) and method is getattr(type(manager), "__aexit__", None):
                 yield manager
 
