@@ -1,5 +1,7 @@
 //! The stored data through which operators see and control conversations (guarantees CH3, CH4).
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -56,7 +58,7 @@ pub(crate) enum CallStatus {
 }
 
 impl StartedCall {
-    /// Returns the external calls among these records.
+    /// Returns the external calls among these records, each with its result or else its last error.
     pub(crate) fn list(records: &[Record]) -> Vec<Self> {
         let describe = |record: &Record| {
             let (status, detail) = match (&record.outcome, record.error.as_deref()) {
@@ -75,7 +77,16 @@ impl StartedCall {
                 detail: excerpt(detail.to_owned()),
             }
         };
-        records.iter().filter(|record| record.is_external()).map(describe).collect()
+        let rank = |record: &Record| (record.outcome != Outcome::Begun, record.is_effect());
+        let mut calls = BTreeMap::new();
+        for (at, record) in records.iter().filter(|record| record.is_external()).enumerate() {
+            let (_, best) =
+                calls.entry((&record.name, record.nth, &record.key)).or_insert((at, record));
+            if rank(record) >= rank(best) {
+                *best = record;
+            }
+        }
+        calls.into_values().collect::<BTreeMap<_, _>>().into_values().map(describe).collect()
     }
 }
 

@@ -5,14 +5,14 @@
 
 use super::replay::Restored;
 use super::state::{End, Exit, Mismatch, OpenConversation, TurnRun};
-use super::{give_on, late, leftovers, stored};
+use super::{cleanup, give_on, late, leftovers, stored};
 use crate::bot::answers::ConversationNotices;
 use crate::bot::calls::matching::has_unfinished;
 use crate::bot::command::is_typed;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::checkpoint::{Checkpoint, Hold};
 use crate::bot::conversation::lent_turn::LentTurn;
-use crate::bot::conversation::log::json_of;
+use crate::bot::conversation::log::{Closure, json_of};
 use crate::bot::conversation::operator::HeldEntry;
 use crate::bot::error::RuntimeError;
 use crate::bot::events::Event;
@@ -136,8 +136,11 @@ pub(super) async fn cancel(run: &TurnRun, found: &mut OpenConversation, ctx: &Ct
         }
         run.scope.notify("cancel", ConversationNotices::of(ctx.lang()).canceled.into()).await?;
     }
-    leftovers::abandon(&run.scope, CANCELED).await?;
-    Err(End::Over)
+    let end = cleanup::close(run, found.take(), Closure::Canceled).await?;
+    if matches!(end, End::Over) {
+        leftovers::abandon(&run.scope, CANCELED).await?;
+    }
+    Err(end)
 }
 
 /// Handles a user's message to a conversation that is held or [stalled](TurnRun::is_stalled).

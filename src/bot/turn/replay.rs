@@ -17,6 +17,9 @@ use crate::bot::error::RuntimeError;
 use crate::bot::events::{Event, HandoverOutcome};
 use crate::bot::services::live_chats::Live;
 
+const REMEDY: &str = "restore the previous code and data, or, if only a question's wording has \
+                      changed, pass its old text as `formerly`";
+
 /// The result of a replay.
 pub(super) enum Restored {
     /// The conversation is back at the wait of its checkpoint, and has sent nothing.
@@ -140,7 +143,7 @@ pub(super) async fn rerun(run: &TurnRun, live: Box<Live>) -> Exit<Box<Live>> {
                     .or(goal.as_ref().map(|open| &open.awaited)),
             );
             let bond = bond(run, &core, &log, &dropped, goal).filter(|_| core.is_logged());
-            let bond = bond.map(|bond| format!("{difference}, but {bond}; deploy the previous code, or pass a reworded question's old text as `formerly`"));
+            let bond = bond.map(|bond| format!("{difference}, but {bond}; {REMEDY}"));
             let forbids_rewind = run.scope.waits.lock().forbids_rewind;
             match changed_error(run, &core).or(bond) {
                 Some(why) => Mismatch::Binding(why),

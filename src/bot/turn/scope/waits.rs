@@ -39,7 +39,13 @@ impl Scope {
 
     /// Reports a signal that no wait can receive. The turn's next commit stores it as a leftover.
     pub(crate) fn discard_signal(&self, signal: Signal, source: SignalError) {
-        self.waits.lock().discarded.push((signal, source.to_string()));
+        let why = match &source {
+            SignalError::NoConversation { .. } => {
+                "the conversation ended without waiting for this signal".to_owned()
+            }
+            source => source.to_string(),
+        };
+        self.waits.lock().discarded.push((signal, why));
         self.report(RuntimeError::Signal { chat: self.chat().to_string(), source });
     }
 
