@@ -22,7 +22,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Where the process finds its [`Role`].
 pub(crate) const ROLE: &str = "BOTMESH_TEST_ROLE";
-pub(crate) const LEASE: Duration = Duration::from_secs(1);
+/// Without durability, a stall that outlasts the lease loses a message. It must be shorter than `WORKS`.
+pub(crate) const LEASE: Duration = Duration::from_secs(2);
 pub(crate) const SETTLE: Duration = Duration::from_secs(4);
 /// Work that ends within `SETTLE`.
 pub(crate) const WORKS: Duration = Duration::from_secs(3);
