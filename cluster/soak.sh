@@ -37,6 +37,7 @@ if ((!nemesis_only)); then
   PROPTEST_RNG_SEED="$seed" cargo test --locked --lib
   TEST_CHANGES_SEED="$seed" TEST_CHANGES_CASES=10000 cargo test --locked --test handler -- generated_rust
   TEST_CHANGES_SEED="$seed" TEST_CHANGES_CASES=200 cargo test --locked --test handler -- generated_python generated_typescript
+  TEST_CHECKED_ANSWERS=1000 cargo test --locked --test handler -- ch2_python
 fi
 
 if ((release)); then

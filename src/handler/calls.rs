@@ -74,7 +74,7 @@ pub(super) async fn once(
                 }
             }
         })
-        .remote(begin.lane);
+        .remote(begin.lane, begin.after_failure);
     if let Some(about) = &begin.about {
         once = once.about(about);
     }

@@ -172,9 +172,11 @@ def _failure_of(error: BaseException, chat_hash: str) -> Failure:
     first = leaves(error)[0]
     if isinstance(first, RetryAfter):
         return Failure(429, str(first), retry_after=str(math.ceil(first.seconds)))
-    # The node reports a held conversation once, but replays it many times.
-    report = log.debug if isinstance(first, Mismatch) else log.error
-    report("the handler for %s failed", chat_hash, exc_info=error)
+    if isinstance(first, Mismatch):
+        # The node replays a held conversation many times, and a traceback would add nothing.
+        log.error("the handler for %s failed: %s", chat_hash, first)
+    else:
+        log.error("the handler for %s failed", chat_hash, exc_info=error)
     if isinstance(first, OperationError) and first._lost_class:
         first = Mismatch(
             f"cannot rebuild the recorded exception {first._lost_class}: list its class in "

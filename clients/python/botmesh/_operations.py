@@ -112,6 +112,8 @@ class Operations:
         self.outcome: bytes | Exception | None = None
         """The response or error of a turn that has ended, which overrides the handler's."""
         self.has_returned = False
+        self.failures = 0
+        """The number of calls that have failed in this run, including replayed ones."""
         self.waits: list[Any] = []
         """The questions and waits that may not have been awaited yet."""
         self.root: asyncio.Task[Any] | None = None

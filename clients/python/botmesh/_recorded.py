@@ -49,6 +49,13 @@ class Once:
 
     async def run(self) -> Any:
         """Returns the recorded result, or makes the call and records its result."""
+        try:
+            return await self._run(self.operations.failures)
+        except (Exception, asyncio.CancelledError):
+            self.operations.failures += 1
+            raise
+
+    async def _run(self, known_failures: int) -> Any:
         operations, lane, started, deferrals = self.operations, _tasks.lane.get(), monotonic(), 0
         if operations.minor and lane:
             self.begin["lane"] = lane.name
@@ -57,6 +64,8 @@ class Once:
             may_defer = bool(operations.minor and operations.tasks and deferrals < DEFERRALS_MAX)
             async with operations.recorded_call(has_effect=self.has_effect) as call:
                 call.canceled = call.canceled or canceled
+                if operations.minor and 0 < known_failures == operations.failures:
+                    self.begin["after_failure"] = True
                 try:
                     begun = await operations.send("once_begin", **self.begin, may_defer=may_defer)
                 except OperationError as failure:

@@ -47,6 +47,26 @@ class ControlFlowTest(Scripted):
         self.start(talk).hears("Cash?").says("yes").hears("True").hears("Tip?")
         self.ann.signal("void", 7).hears("Quick?").hears("void 7 timed_out")
 
+    def test_a_failed_call_is_retried_after_a_sibling_but_not_after_its_cleanup(self) -> None:
+        def pay(key: str) -> Any:
+            return self.call(ConnectionError("down") if not self.calls else "paid")(key)
+
+        async def beside(c: Conversation) -> str:
+            await asyncio.gather(c.once("charge", pay), c.once("other", lambda _: None))
+            return "done"
+
+        async def before(c: Conversation) -> None:
+            try:
+                await c.once("charge", pay)
+            finally:
+                await c.once("release", self.call("released"))
+
+        with self.assertLogs("botmesh", "ERROR"):
+            self.start(beside).hears("done")
+            self.calls.clear()
+            self.start(before).hears("failed").says("hi").hears("idle {}")
+        self.assertEqual(self.calls[1:], ["released"])
+
     def test_a_race_around_a_wait_fails_at_once(self) -> None:
         async def wait_for(c: Conversation) -> None:
             await asyncio.wait_for(c.ask("A?"), 600)

@@ -95,6 +95,25 @@ test('control flow', async (t) => {
     deepEqual([released, rig.errors, rig.warnings], [['canceled', 'timed_out'], [], []])
   })
 
+  await t.test('a failed call is retried after a sibling, but not after its cleanup', async () => {
+    let charges = 0
+    const pay = () => ++charges % 2 === 0 || Promise.reject(new Error('down'))
+    const beside = await rig.enter(async (c) => {
+      await Promise.all([c.once('charge', pay), c.once('other', () => 1)])
+      return 'done'
+    })
+    await beside.hears('done')
+    const before = await rig.enter(async (c) => {
+      try {
+        await c.once('charge', pay)
+      } finally {
+        await c.once('release', () => 1)
+      }
+    }, { cleanup: true })
+    await before.hears('failed')
+    equal(charges, 3)
+  })
+
   await t.test('a route sees the waiting conversation', async () => {
     rig.bot.onText('status', (ctx) => `in ${ctx.waiting?.name}`)
     const user = await rig.enter((c) => c.say('wait').then(() => c.waitFor('go')), {}, 'review')

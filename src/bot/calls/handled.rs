@@ -1,7 +1,7 @@
 //! Stores the failures that a persistent step has acted on, so that a crash does not change its branch (guarantee CH7).
 //!
 //! The runtime cannot see a `catch`. A failure counts as handled once the step commits anything after it, and is
-//! withdrawn if the step then fails with it, as it does after a `finally`.
+//! withdrawn if the step then fails with it. If another call came in between, as in a `finally`, the failure is final.
 
 use parking_lot::Mutex;
 
@@ -26,15 +26,19 @@ pub(crate) async fn store(host: &dyn Host, tally: &Mutex<Tally>) -> Result {
     Ok(())
 }
 
-/// Lets the next attempt repeat the call at `position` whose failure has ended the step with `error`.
+/// Lets the next attempt repeat the call at `position` whose failure has ended the step with `error`. Returns `false`
+/// if it must not, because a later call may have undone what that call needs.
 pub(crate) async fn withdraw(
     host: &dyn Host,
     tally: &Mutex<Tally>,
     position: u32,
     error: &str,
-) -> Result {
+) -> Result<bool> {
     let words = |text: &str| text.split_whitespace().collect::<String>();
-    let has_escaped = |old: &Record| matches!(&old.outcome, Outcome::Failed { why } if words(error).contains(&words(why)));
+    let has_escaped = |old: &Record| match &old.outcome {
+        Outcome::Failed { why } => words(error).contains(&words(why)),
+        _ => false,
+    };
     let escaped = {
         let (copy, tally) = (host.ledger().copy.lock(), tally.lock());
         let mut own = copy
@@ -46,9 +50,12 @@ pub(crate) async fn withdraw(
             own.rfind(|old| has_escaped(old)).filter(|_| !tally.failures.iter().any(has_escaped));
         last.map(|old| old.id)
     };
-    let Some(escaped) = escaped else { return Ok(()) };
+    let Some(escaped) = escaped else { return Ok(true) };
+    if tally.lock().compensated_at == Some(position) {
+        return Ok(false);
+    }
     let _writing = host.ledger().writing.try_lock()?;
-    rewrite(host, |records| records.retain(|old| old.id != escaped)).await
+    rewrite(host, |records| records.retain(|old| old.id != escaped)).await.map(|()| true)
 }
 
 async fn rewrite(host: &dyn Host, change: impl FnOnce(&mut Vec<Record>)) -> Result {

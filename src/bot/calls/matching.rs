@@ -91,10 +91,14 @@ impl History<'_> {
         own.map(|old| old.nth).min().unwrap_or(next)
     }
 
-    /// Returns the place of the next call.
-    pub(super) fn take(&mut self, call: Place) -> Place {
+    /// Returns the place of the next call. `knows_failures` means that the code has received all errors so far.
+    pub(super) fn take(&mut self, call: Place, knows_failures: bool) -> Place {
         if let Some(at) = self.retried(&call) {
             return Place { after: call.after, is_retry: true, ..self.tally.unfinished.remove(at) };
+        }
+        let has_failed = |old: &Place| old.key.is_some() && old.after == call.after;
+        if knows_failures && !is_read(&call.name) && self.tally.unfinished.iter().any(has_failed) {
+            self.tally.compensated_at = call.after;
         }
         let nth = self.number(&call);
         self.tally.taken.entry(call.name.clone()).or_default().insert(nth);
@@ -156,7 +160,8 @@ impl History<'_> {
         self.tally.unfinished.iter().any(is_in_doubt).then(|| {
             format!(
                 "call {name:?} failed and may have taken effect, but its retry has a different \
-                 `about`; declare the error as definite, or give each item's call its own name"
+                 `about`; check its key at the service; in the code, retry with the same input, \
+                 and declare errors such as a declined card as definite"
             )
         })
     }

@@ -131,7 +131,8 @@ impl<'c, T: Serialize + DeserializeOwned + 'c> Once<'c, T> {
     }
 
     /// Marks the call as running in the task `lane` of another process, which sends one operation at a time.
-    pub(crate) fn remote(mut self, lane: Option<String>) -> Self {
+    pub(crate) fn remote(mut self, lane: Option<String>, knows_failures: bool) -> Self {
+        self.request.knows_failures = knows_failures;
         (self.request.lane, self.request.awaits_others) = (lane, false);
         self.request.errors.push(ErrorType::REMOTE);
         self

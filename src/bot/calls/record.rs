@@ -51,7 +51,7 @@ impl Mark {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Outcome {
-    /// An at-most-once call, or a call of a persistent step, may have been made.
+    /// The call may have been made.
     Begun,
     /// A call returned this JSON. It is stored as text so that every run decodes the same bytes.
     Done { result_type: String, result: String },
@@ -97,7 +97,7 @@ pub(crate) struct Record {
     /// Identifies the concurrent task that made the call, or the answer that preceded a [read](is_read).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) lane: Option<String>,
-    /// In a persistent step: the idempotency key.
+    /// The idempotency key, if the call's start was recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) key: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -71,6 +71,8 @@ pub(crate) struct Request<'c> {
     pub(crate) lane: Option<String>,
     /// Whether concurrent calls can start while this one waits.
     pub(crate) awaits_others: bool,
+    /// See [`History::take`].
+    pub(crate) knows_failures: bool,
     pub(crate) errors: Vec<ErrorType>,
     pub(crate) perform: Perform<'c>,
 }
@@ -86,6 +88,7 @@ impl<'c> Request<'c> {
             is_stream: false,
             lane: None,
             awaits_others: true,
+            knows_failures: true,
             errors,
             perform,
         }
@@ -213,7 +216,8 @@ impl Run {
             }
             self.host.pause(PAUSE).await;
         }
-        let place = self.with_history(|history| history.take(self.place_of(&request)));
+        let place = self
+            .with_history(|history| history.take(self.place_of(&request), request.knows_failures));
         let mut attempt =
             Attempt { run: self, place, failure: None, error: None, succeeded: false };
         let span = trace::call(&request.name);
@@ -426,7 +430,8 @@ impl Attempt<'_> {
             self.store_checkpoint(host).await?;
         }
         // An interrupted stream starts over, so only its result binds the step.
-        let binds_input = binds_answers && !is_stream;
+        let has_input = self.place.about.is_some() && matches!(self.run.owner, Owner::Message(_));
+        let binds_input = (binds_answers || has_input) && !is_stream;
         self.place.key = binds_input.then(|| key.clone());
         if at_most_once || (binds_input && begun != Some(after)) {
             self.save(host, &self.record(Outcome::Begun), &[]).await?;

@@ -11,6 +11,8 @@ pub(crate) struct Tally {
     pub(super) taken: BTreeMap<String, BTreeSet<u32>>,
     /// The position at which this run has repeated an unfinished call. The code may take another branch after that.
     pub(super) repeated_at: Option<u32>,
+    /// The position at which the code has reacted to a failed call with another call.
+    pub(super) compensated_at: Option<u32>,
     /// The name and position of the last call whose error was replayed as another type.
     pub(crate) inexact: Option<(String, u32)>,
     /// The reason that the step must not continue.

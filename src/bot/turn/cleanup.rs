@@ -1,7 +1,7 @@
 //! Ends a conversation that is canceled or times out, and runs its cleanup code (guarantee CH11).
 
 use super::replay::Restored;
-use super::state::{End, Exit, OpenConversation, TurnRun};
+use super::state::{End, Exit, OpenConversation, TurnRun, cause};
 use super::{give_on, leftovers};
 use crate::bot::context::Ctx;
 use crate::bot::conversation::log::Closure;
@@ -58,7 +58,7 @@ pub(super) async fn close(run: &TurnRun, found: OpenConversation, closure: Closu
             if error.service_failure().is_none()
                 && (error.declines_retry() || run.attempt >= ATTEMPTS_MAX) =>
         {
-            let why = error.to_string();
+            let why = cause(&error);
             run.scope.report_failure(error);
             why
         }

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 
 use serde::Deserialize;
 
-use super::state::{End, Exit, Fresh, Mismatch, OpenConversation, TurnRun};
-use super::{hold, late, leftovers, stored};
+use super::state::{End, Exit, Fresh, Mismatch, OpenConversation, TurnRun, cause};
+use super::{late, leftovers, stored};
 use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::code::StartPoint;
 use crate::bot::conversation::log::json_of;
@@ -80,7 +80,7 @@ async fn restart(run: &TurnRun, stored: Checkpoint, is_confirmed: bool) -> Exit<
     let before = run.scope.stored();
     let why = match run.converse(live, Vec::new(), true, false).await {
         End::Mismatch(mismatch) if run.scope.stored() == before => mismatch.into_text(),
-        End::Failed(error) if run.scope.stored() == before => hold::cause(&error),
+        End::Failed(error) if run.scope.stored() == before => cause(&error),
         end => return Ok((CommandResult::Done, Some(end))),
     };
     run.drop_step_effects(|_| true, true);
@@ -103,9 +103,7 @@ async fn check(run: &TurnRun, mut stored: Checkpoint) -> Exit<CommandResult> {
         End::Mismatch(Mismatch::Unrecorded(call)) => CommandResult::WouldCall(call),
         End::Mismatch(Mismatch::Rewindable(why)) => CommandResult::WouldAskAgain(why),
         End::Mismatch(mismatch) => CommandResult::WouldBeHeld(mismatch.into_text()),
-        End::Failed(error) | End::FailedForGood(error) => {
-            CommandResult::Failed(hold::cause(&error))
-        }
+        End::Failed(error) | End::FailedForGood(error) => CommandResult::Failed(cause(&error)),
         end @ End::Lost(_) => return Err(end),
         _ => CommandResult::Done,
     })

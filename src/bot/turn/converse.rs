@@ -8,7 +8,7 @@ use tracing::Instrument;
 
 use super::early_commit::Progress;
 use super::run_step::{Driven, drive};
-use super::state::{End, Exit, Fresh, Mismatch, OpenConversation, TurnRun};
+use super::state::{End, Exit, Fresh, Mismatch, OpenConversation, TurnRun, cause};
 use super::{cleanup, replay};
 use crate::bot::calls::handled;
 use crate::bot::command::is_typed;
@@ -186,21 +186,20 @@ impl TurnRun {
 
     /// Ends the turn without a retry if every attempt would fail in the same way.
     async fn persistent_step_failed(&self, core: &Core, error: RuntimeError) -> End {
-        let is_full = core.calls.with_tally(|tally| tally.is_full);
-        match replay::changed_error(self, core) {
-            Some(why) => End::Mismatch(Mismatch::Binding(why)),
-            None if is_full && !core.is_replaying() => self.abort(error).await,
-            None => {
-                if let Some(tally) = core.calls.tally().filter(|_| !core.is_replaying())
-                    && let Err(error) =
-                        handled::withdraw(&*self.scope, &tally, core.position(), &error.to_string())
-                            .await
-                {
-                    tracing::warn!(chat = %self.scope.shown(), %error, "failed to withdraw a call's failure; the next attempt replays it");
-                }
-                End::Failed(error)
-            }
+        if let Some(why) = replay::changed_error(self, core) {
+            return End::Mismatch(Mismatch::Binding(why));
         }
+        let Some(tally) = core.calls.tally().filter(|_| !core.is_replaying()) else {
+            return End::Failed(error);
+        };
+        let is_full = tally.lock().is_full;
+        let withdrawn =
+            handled::withdraw(&*self.scope, &tally, core.position(), &cause(&error)).await;
+        let may_retry = withdrawn.unwrap_or_else(|error| {
+            tracing::warn!(chat = %self.scope.shown(), %error, "failed to withdraw a call's failure");
+            true
+        });
+        if may_retry && !is_full { End::Failed(error) } else { self.abort(error).await }
     }
 
     fn start(&self, live: Box<Live>, hooked: bool) -> Run {

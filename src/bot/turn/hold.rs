@@ -4,7 +4,7 @@
 //! triggers another replay from time to time. Any checkpoint that the step itself writes ends the hold.
 
 use super::replay::Restored;
-use super::state::{End, Exit, Mismatch, OpenConversation, TurnRun};
+use super::state::{End, Exit, Mismatch, OpenConversation, TurnRun, cause};
 use super::{cleanup, give_on, late, leftovers, stored};
 use crate::bot::answers::ConversationNotices;
 use crate::bot::calls::matching::has_unfinished;
@@ -14,7 +14,6 @@ use crate::bot::conversation::checkpoint::{Checkpoint, Hold};
 use crate::bot::conversation::lent_turn::LentTurn;
 use crate::bot::conversation::log::{Closure, json_of};
 use crate::bot::conversation::operator::HeldEntry;
-use crate::bot::error::RuntimeError;
 use crate::bot::events::Event;
 use crate::store::row_kinds::HOLDS;
 use crate::store::{Expect, Op};
@@ -79,7 +78,13 @@ pub(super) async fn hold(run: &TurnRun, mismatch: Mismatch) -> Exit {
         repeats_call: has_failed && has_unfinished(&scope.calls.records_of(&stored.owner())),
     });
     if let Some(answer) = answer.filter(|_| !run.has_given(&stored)) {
-        let is_open = stored.waits.is_some() && !stored.is_busy() && hold.answer.is_none();
+        let is_signaled = stored
+            .log
+            .iter()
+            .flat_map(|log| &log.signals)
+            .any(|one| stored.awaits_signal(&one.name));
+        let is_open =
+            stored.waits.is_some() && !is_signaled && !stored.is_busy() && hold.answer.is_none();
         match is_open && json_of(&*answer).len() <= ANSWER_BYTES_MAX {
             true => hold.answer = Some(Message::clone(&answer)),
             false => scope.keep_message(&answer, SENT_WHILE_HELD),
@@ -180,6 +185,9 @@ async fn resume(run: &TurnRun, mut stored: Checkpoint) -> Exit {
     {
         log.lang = log.lang.take().or_else(|| answer.lang.clone());
     }
+    // The answer arrived before these signals, so they must not end its question.
+    let is_race = answer.is_some() && stored.wait().is_some_and(|wait| !wait.or_signals.is_empty());
+    let later = stored.log.as_mut().filter(|_| is_race).map(|log| std::mem::take(&mut log.signals));
     run.scope.waits.lock().held_answer.clone_from(&answer);
     let (live, _) = run.take_over(stored, &mut ctx).await?;
     let core = live.core.clone();
@@ -187,6 +195,7 @@ async fn resume(run: &TurnRun, mut stored: Checkpoint) -> Exit {
     let end = match (run.restore(live, &ctx).await, answer) {
         (Restored::AtWait(live), Some(answer)) => {
             ctx.set_heard(answer);
+            core.with_signals(|pending| pending.extend(later.into_iter().flatten()));
             run.answered(live, &ctx).await
         }
         (Restored::AtWait(live), None) if live.core.is_busy() => End::Waits(live),
@@ -211,13 +220,4 @@ async fn resume(run: &TurnRun, mut stored: Checkpoint) -> Exit {
         }
         end => end,
     })
-}
-
-/// Returns a step's error without the chat and the attempt.
-pub(super) fn cause(error: &RuntimeError) -> String {
-    match error {
-        RuntimeError::Step { source, .. } => source.to_string(),
-        RuntimeError::Panicked { what, .. } => what.clone(),
-        error => error.to_string(),
-    }
 }

@@ -1,7 +1,7 @@
 //! Replays a step's log up to its wait (guarantee DA1), and decides what happens to a step that has diverged: it
 //! is rewound (DA2) unless that would leave a started call or a signal behind (CH2).
 
-use super::state::{End, Exit, Fresh, Mismatch, OpenConversation, TurnRun};
+use super::state::{End, Exit, Fresh, Mismatch, OpenConversation, TurnRun, cause};
 use super::{give_on, late, leftovers};
 use crate::bot::calls::matching;
 use crate::bot::calls::tally::Halt;
@@ -99,7 +99,10 @@ impl TurnRun {
         answer.inspect(|answer| {
             self.scope.keep_message(answer, "the conversation could not continue")
         });
-        if let Err(end) = leftovers::abandon(&self.scope, &error.to_string()).await {
+        if let Err(end) =
+            leftovers::abandon(&self.scope, &format!("the conversation failed: {}", cause(&error)))
+                .await
+        {
             return end;
         }
         let notice = || self.runtime.handover.notice(self.scope.message().lang.as_deref()).into();

@@ -237,3 +237,12 @@ impl Fresh {
         Self { id: id.to_owned(), visit, trail: Trail::default(), log: Log::default(), goal: None }
     }
 }
+
+/// Returns a step's error without the chat and the attempt.
+pub(super) fn cause(error: &RuntimeError) -> String {
+    match error {
+        RuntimeError::Step { source, .. } => source.to_string(),
+        RuntimeError::Panicked { what, .. } => what.clone(),
+        error => error.to_string(),
+    }
+}

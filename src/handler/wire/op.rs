@@ -100,6 +100,8 @@ pub(crate) struct OnceBegin {
     pub(crate) lane: Option<String>,
     /// Whether the handler can let its other tasks go first.
     pub(crate) may_defer: bool,
+    /// Whether the author's code requested the call after it had received the latest error of a call.
+    pub(crate) after_failure: bool,
 }
 
 #[derive(Default)]
@@ -169,7 +171,11 @@ const OPS: &[(&str, &[&str], Reader)] = &[
     ("react", &["emoji"], |op| Ok(Action::React(op.required("emoji", name)?).into())),
     ("hand_to_person", &[], |_| Ok(Action::HandToPerson.into())),
     ("hand_back", &["chat"], |op| Ok(Action::HandBack(op.required("chat", chat)?).into())),
-    ("once_begin", &["name", "about", "at_most_once", "lane", "may_defer"], once_begin),
+    (
+        "once_begin",
+        &["name", "about", "at_most_once", "lane", "may_defer", "after_failure"],
+        once_begin,
+    ),
     ("once_end", &["value", "error", "error_data", "exact", "effect"], once_end),
     ("stream_begin", &["name", "about", "plain", "idle_timeout_ms", "timeout_ms"], stream_begin),
     ("stream_delta", &["text", "poll"], stream_delta),
@@ -272,6 +278,7 @@ fn once_begin(op: &mut Object) -> Read<Op> {
         at_most_once: flag(op, "at_most_once")?,
         lane: op.optional("lane", name)?,
         may_defer: flag(op, "may_defer")?,
+        after_failure: flag(op, "after_failure")?,
     }))
 }
 

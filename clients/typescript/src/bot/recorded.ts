@@ -37,6 +37,8 @@ export class Recorder {
   readonly #open = new Set<string>()
   /** The same for the successful calls that a task made before its first `await`. */
   readonly #initial = new Set<string>()
+  /** The number of calls that have failed in this run, including replayed ones. */
+  #failed = 0
 
   constructor(
     private readonly turn: Turn,
@@ -67,17 +69,25 @@ export class Recorder {
       }
       this.#open.add(id)
     }
+    const knownFailures = this.#failed
     const call = turn.call(async (stepAside) => {
       try {
         const failures = this.failures.with(options.errors, options.definite)
         const fields = { name, about: encodeAbout(options.about), at_most_once: isAtMostOnce }
         for (let deferrals = 0;; deferrals += 1) {
-          const hints = { lane: lane || undefined, may_defer: deferrals < DEFERRALS_MAX }
+          const hints = {
+            lane: lane || undefined,
+            may_defer: deferrals < DEFERRALS_MAX,
+            after_failure: (knownFailures > 0 && knownFailures === this.#failed) || undefined,
+          }
           const value = await this.run({ ...fields, ...(turn.hasMinor1 && hints) }, work, failures)
           if (isInitial) this.#initial.add(id)
           if (value !== DEFERRED) return value
           await stepAside(DEFER_MS)
         }
+      } catch (error) {
+        this.#failed += 1
+        throw error
       } finally {
         this.#open.delete(id)
       }

@@ -190,3 +190,58 @@ async fn ch17_a_conversation_stays_with_the_version_that_matches_it() {
         rig.after(1, &[reply]).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn ch8_a_retry_of_a_route_does_not_charge_another_price() {
+    let bank = Bank::default();
+    let shared = bank.clone();
+    let bot = Bot::builder().on("pay", async move |ctx| {
+        let price = ctx.attempt() * 10;
+        let call = ctx.once("charge", async |call| {
+            shared.0.lock().push((call.key().to_owned(), price));
+            Err::<(), _>("timed out")
+        });
+        call.about(&price).await
+    });
+    let mut rig = Rig::start(bot).await;
+    rig.say("pay", &[]).await;
+    rig.pass(5).await;
+    assert!(rig.errors()[1].contains("different input"), "{:?}", rig.errors());
+    assert_eq!(bank.charged(), [10]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn ch11_a_failed_charge_is_not_retried_after_its_order_was_released() {
+    let bank = Bank::default();
+    let shared = bank.clone();
+    let flow = Flow::from_fn(FLOW, async move |c: &mut Convo<()>| {
+        let charged = shared.charge(c, "charge", 10).await;
+        c.once("release", async |_| shared.pass("release")).await?;
+        charged.map(drop)
+    });
+    bank.fail_at("charge");
+    let mut rig = Rig::start(bot_with(flow).failure_message("Sorry.")).await;
+    rig.say("start", &["Sorry."]).await;
+    rig.say("hello", &["Routed."]).await;
+    assert_eq!(bank.0.lock().len(), 1);
+    assert_eq!(rig.leftovers().await.matches(r#""status":"unknown""#).count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn ch10_a_hold_keeps_the_order_of_an_answer_and_a_signal() {
+    let bot = || {
+        bot_with(Flow::from_fn(FLOW, async |c: &mut Convo<()>| {
+            let first = c.ask("Keep waiting?").or_signal("paid").await?;
+            let paid: u32 = c.wait_for("paid").await?;
+            Ok(c.say(format!("{first:?} {paid}")).await?)
+        }))
+    };
+    let mut rig = Rig::start(bot()).await;
+    rig.say("start", &["Keep waiting?"]).await;
+    rig.deploy(Bot::builder()).await;
+    rig.say("no", &[HELD]).await;
+    rig.bot().handle().signal(&ann(), "paid", 7).await.unwrap();
+    rig.pass(1).await;
+    rig.deploy(bot()).await;
+    rig.after(3, &[r#"Answer("no") 7"#]).await;
+}
