@@ -189,7 +189,7 @@ class Conversation(Context):
             return await operations.send(op, **fields)
         except ConversationEnded:
             if not self._ending:
-                # Only the cleanup code can start another conversation.
+                # A conversation that was canceled or timed out starts no other one.
                 self._ending, self._entered, operations.waits = asyncio.current_task(), None, []
             elif is_in_group_with(self._ending):
                 # The group cancels this task when that one ends, which would interrupt a cleanup.

@@ -46,8 +46,9 @@ pub(crate) async fn withdraw(
             .iter()
             .filter(|old| old.after == Some(position) && tally.used.contains(&old.id));
         // A later failure with the same text is the one that has escaped.
-        let last =
-            own.rfind(|old| has_escaped(old)).filter(|_| !tally.failures.iter().any(has_escaped));
+        let last = own
+            .rfind(|old| has_escaped(old))
+            .filter(|old| tally.failures.iter().all(|later| later.outcome != old.outcome));
         last.map(|old| old.id)
     };
     let Some(escaped) = escaped else { return Ok(true) };

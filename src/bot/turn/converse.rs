@@ -22,6 +22,7 @@ use crate::bot::conversation::log::{Closure, Log};
 use crate::bot::conversation::recorder::Recorder;
 use crate::bot::conversation::timeouts::Due;
 use crate::bot::error::{BoxError, ConvoError, EnterError, RuntimeError, ServiceFailure};
+use crate::bot::events::Event;
 use crate::bot::services::live_chats::Live;
 use crate::content::Content;
 use crate::types::Message;
@@ -285,7 +286,17 @@ impl TurnRun {
                 core.interrupt(ConvoError::LeaseLost { chat: self.chat(), reason });
                 End::Lost(reason)
             }
-            Driven::Done(Ended::End | Ended::Switch) => End::Over,
+            Driven::Done(Ended::End | Ended::Switch) => {
+                // Cleanup code cannot start another flow.
+                if let Some(Entering { flow, .. }) =
+                    core.take_switch().filter(|_| core.closure().is_some())
+                {
+                    self.runtime
+                        .events
+                        .emit(Event::NotEntered { key: self.chat(), flow: flow.to_owned() });
+                }
+                End::Over
+            }
             Driven::Done(Ended::Failed(source)) => match core.interrupted() {
                 Some(ConvoError::LeaseLost { reason, .. }) => End::Lost(reason),
                 _ if core.closure().is_some()
