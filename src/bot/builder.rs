@@ -40,6 +40,7 @@ use super::schedule::job::Job;
 use super::schedule::tick::{AnyJobHandler, JobHandler, Tick};
 use super::services::commit_mode::CommitMode;
 use super::services::drain::Drain;
+use super::services::health;
 use super::services::intake::Intake;
 use super::services::live_chats::LiveChats;
 use super::services::outgoing::SendHooks;
@@ -82,6 +83,7 @@ pub struct BotBuilder {
     say_on_failure: Option<Content>,
     retry_if: Option<RetryIf>,
     overrides: Option<BotOverridesFn>,
+    pub(crate) external: Option<Arc<dyn health::external::External>>,
     access: Option<Access>,
     remembered: usize,
     signal_token: Option<String>,
@@ -427,6 +429,7 @@ impl BotBuilder {
             page: self.page,
             send_hooks: self.send_hooks,
             metrics: WorkMetrics::new(providers.keys()),
+            health: health::Health::new(providers.keys(), self.external),
             begin_turn: OnceLock::new(),
             platforms: providers.iter().map(|(id, one)| (id.clone(), one.platform())).collect(),
             providers,

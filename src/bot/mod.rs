@@ -142,6 +142,7 @@ use turn::runtime::Runtime;
 pub use activity::ActivitySlot;
 pub use admin::PeopleError;
 pub use admin::chat_status::{CallSummary, ChatStatus, ConversationStatus, HoldStatus};
+pub use admin::health::ReplicaHealth;
 pub use admin::signal::SendSignal;
 pub use builder::BotBuilder;
 pub use calls::{AtMostOnce, Call, CallError, Once, RunningCall};
@@ -260,6 +261,23 @@ impl Bot {
     /// Returns the work that remains during a drain, or `None` if the bot is not draining.
     pub fn draining(&self) -> Option<Draining> {
         self.life.runtime.draining()
+    }
+
+    /// Returns this replica's current problems. The affected work moves to other replicas by itself.
+    pub fn health(&self) -> ReplicaHealth {
+        ReplicaHealth::of(&self.life.runtime)
+    }
+
+    /// Probes all providers, and updates [`Bot::health`].
+    pub(crate) async fn probe_providers(&self) {
+        let runtime = &self.life.runtime;
+        let probes: Vec<_> = runtime.providers.keys().map(|id| runtime.probe(id)).collect();
+        futures_util::future::join_all(probes).await;
+    }
+
+    /// Makes a message a dead letter, if it is running on this replica or starts here later.
+    pub(crate) fn cancel_turn(&self, ticket: crate::types::TicketId) {
+        self.life.runtime.health.cancel(ticket);
     }
 
     /// Waits until the bot has started and opened its session, whether it is active or on standby.

@@ -26,7 +26,7 @@ use super::lease::{Lease, Returned};
 use super::permit::PermitState;
 use super::session::Session;
 use super::shared::{CoordinatorState, Phase};
-use super::{outboxes, permit_renewal, program};
+use super::{outboxes, peers, permit_renewal, program};
 use crate::clock::BootInstant;
 use crate::group::{SessionEvent, SessionEvents, Unavailable, read_session};
 use crate::machine::{
@@ -330,7 +330,9 @@ async fn dispatch(
                 SessionEvent::Effect(Effect::OutboxReady { chat, .. }) => {
                     shared.tell(CoordinatorEvent::OutboxReady { chat });
                 }
-                // An adopted ticket is granted like any other; arming is the keeper's.
+                SessionEvent::Effect(Effect::Adopted { ticket, .. }) => {
+                    peers::note_received(shared, ticket);
+                }
                 SessionEvent::Effect(_) => {}
                 SessionEvent::Resync => {
                     grants.clear();

@@ -45,6 +45,7 @@ pub(crate) mod held_message;
 pub(crate) mod lease;
 pub(crate) mod options;
 pub(crate) mod outboxes;
+pub(crate) mod peers;
 pub(crate) mod permit;
 pub(crate) mod permit_renewal;
 pub(crate) mod program;

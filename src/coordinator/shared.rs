@@ -77,6 +77,8 @@ pub(crate) struct CoordinatorState {
     pub(crate) events: broadcast::Sender<CoordinatorEvent>,
     /// Chats whose outboxes were adopted, until the bot takes them.
     pub(crate) adopted: Mutex<Vec<String>>,
+    /// The messages that were assigned to this replica after their admission, until the bot starts them.
+    pub(crate) received: Mutex<std::collections::BTreeSet<TicketId>>,
     /// How turns stay here, for this session and the next ones.
     pub(crate) sticky: crate::watch::Sender<Option<Sticky>>,
     /// Whether a bot uses this coordinator.
@@ -106,6 +108,7 @@ impl CoordinatorState {
             journaled,
             events: broadcast::channel(EVENTS_KEPT).0,
             adopted: Mutex::default(),
+            received: Mutex::default(),
             sticky: crate::watch::channel(None).0,
             is_bot: crate::watch::channel(false).0,
             worker: Mutex::default(),

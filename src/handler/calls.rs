@@ -14,8 +14,8 @@ use super::host::Host;
 use super::tokens::{Call, Caller, OpResult};
 use super::wire::op::{OnceBegin, Op, StreamBegin};
 use super::wire::outcome::Outcome;
-use crate::bot::calls::failure::Effect;
-use crate::bot::{self, Result, Streamed};
+use crate::bot::calls::failure::{Effect, Failure};
+use crate::bot::{self, BoxError, Result, StreamError, Streamed};
 
 fn run(key: &str) -> Value {
     json!({"status": "run", "key": key})
@@ -74,7 +74,7 @@ pub(super) async fn once(
                 }
             }
         })
-        .remote(begin.lane, begin.after_failure);
+        .remote(begin.lane, begin.siblings, begin.after_failure);
     if let Some(about) = &begin.about {
         once = once.about(about);
     }
@@ -105,7 +105,7 @@ pub(super) async fn once(
 /// recorded as the whole.
 enum Chunk {
     Text(String),
-    Failed(String),
+    Failed(BoxError),
     End,
 }
 
@@ -134,7 +134,7 @@ pub(super) async fn stream(
                 Some(Chunk::Text(text)) => Ok(text),
                 Some(Chunk::Failed(why)) => Err(why),
                 Some(Chunk::End) => return None,
-                None => Err("the request to the handler ended".to_owned()),
+                None => Err("the request to the handler ended".into()),
             };
             Some((item, received))
         }))
@@ -145,6 +145,8 @@ pub(super) async fn stream(
     if let Some(about) = &begin.about {
         streaming = streaming.about(about);
     }
+    let _allowance =
+        begin.idle_timeout.or(begin.timeout).map(|limit| exchange.allow_silence(limit));
     if let Some(limit) = begin.idle_timeout {
         streaming = streaming.idle_timeout(limit);
     }
@@ -159,7 +161,7 @@ pub(super) async fn stream(
         feed(host, exchange, chunks, &data).await
     };
     let (result, fed) = join(streaming, feeding).await;
-    let result = result.map_err(OpError::failed).map(|Streamed { text, data }| {
+    let result = result.map_err(stream_error).map(|Streamed { text, data }| {
         json!({"status": "recorded", "text": text, "stopped": data.is_none(), "data": data})
     });
     match fed? {
@@ -176,6 +178,16 @@ pub(super) async fn stream(
         Fed::Canceled => report_cancellation(host, exchange, &result).await?,
     }
     Ok(result)
+}
+
+/// Returns the handler's own error if the handler can rebuild it.
+fn stream_error(error: BoxError) -> OpError {
+    if let Some(StreamError::Failed { source, .. }) = error.downcast_ref()
+        && let Some(failure) = source.downcast_ref::<Failure>().filter(|own| !own.data.is_null())
+    {
+        return OpError::failed(failure.clone());
+    }
+    OpError::failed(error)
 }
 
 /// Passes the handler's deltas to the stream.
@@ -207,9 +219,9 @@ async fn feed(
             Input::Call(Call { op: Op::StreamEnd(ending), caller, .. }) => {
                 let has_failed = ending.is_err();
                 slot.send(match ending {
-                    Err(why) => Chunk::Failed(why),
+                    Err(failure) => Chunk::Failed(failure.into()),
                     Ok(None) if !has_text => Chunk::Failed(
-                        "it has no text; if that is intended, end it with `data`".to_owned(),
+                        "it has no text; if that is intended, end it with `data`".into(),
                     ),
                     Ok(value) => {
                         *data.lock() = value.unwrap_or_default();

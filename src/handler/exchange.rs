@@ -21,7 +21,8 @@ use super::wire::REPLIES_MAX;
 use super::wire::op::{Action, Progress};
 use super::wire::outcome::Outcome;
 use super::wire::request::Request;
-use crate::bot::Result;
+use crate::bot::services::health::external::{Allowance, External};
+use crate::bot::{BoxError, Result, ServiceCrashed};
 
 /// The number of requests that one process has in flight.
 const REQUESTS_MAX: usize = 1_024;
@@ -46,6 +47,7 @@ pub(super) enum Input {
 
 pub(super) struct Exchange {
     token: Token,
+    monitor: Arc<Monitor>,
     parts: BoxStream<'static, Result<Part>>,
     unread: Option<Input>,
     replies: usize,
@@ -64,6 +66,10 @@ impl Client {
         }
     }
 
+    pub(super) fn has_requests(&self) -> bool {
+        self.slots.available_permits() < REQUESTS_MAX
+    }
+
     pub(super) async fn post(&self, request: &Request<'_>) -> Result<Exchange> {
         let Ok(slot) = timeout(QUEUE_TIMEOUT, self.slots.clone().acquire_owned()).await else {
             let why =
@@ -76,7 +82,15 @@ impl Client {
         let body = request.encode(&url, &token.text())?;
         let response = self.monitor.endpoint.send(Method::POST, body);
         let parts = response::parts(self.monitor.clone(), response);
-        Ok(Exchange { token, parts, unread: None, replies: 0, is_complete: false, slot: slot? })
+        Ok(Exchange {
+            monitor: self.monitor.clone(),
+            token,
+            parts,
+            unread: None,
+            replies: 0,
+            is_complete: false,
+            slot: slot?,
+        })
     }
 }
 
@@ -86,10 +100,15 @@ impl Exchange {
         if let Some(input) = self.unread.take() {
             return Ok(input);
         }
-        tokio::select! {
+        let check = |error: &BoxError| {
+            if error.is::<ServiceCrashed>() {
+                self.monitor.report_broken_connection();
+            }
+        };
+        let input = tokio::select! {
             biased;
             Some(call) = self.token.calls.recv() => Ok(Input::Call(*call)),
-            part = self.parts.next() => Ok(match part.ok_or(HandlerError::NoEnd)?? {
+            part = self.parts.next() => Ok(match part.ok_or(HandlerError::NoEnd)?.inspect_err(check)? {
                 Part::Op(op) => Input::Call(Call { op, progress: Progress::default(), caller: Caller::Line }),
                 Part::End(Outcome { wait: Some(wait), .. }) => {
                     self.is_complete = true;
@@ -97,7 +116,14 @@ impl Exchange {
                 }
                 Part::End(outcome) => Input::End(outcome),
             }),
-        }
+        };
+        self.monitor.heard();
+        input
+    }
+
+    /// Lets the handler block for as long as a timeout of its author.
+    pub(super) fn allow_silence(&self, duration: Duration) -> Allowance {
+        self.monitor.allow_silence(duration)
     }
 
     /// Makes `input` the next result of [`Self::next`].

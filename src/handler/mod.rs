@@ -33,11 +33,13 @@ mod endpoint;
 mod error;
 mod exchange;
 mod host;
+mod liveness;
 mod message;
 mod monitor;
 mod response;
 mod routes;
 mod serve;
+mod service_names;
 mod shared;
 mod tokens;
 mod transcript;
@@ -46,16 +48,19 @@ mod wire;
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use self::conversation::{At, FLOW};
 use self::endpoint::Endpoint;
 use self::exchange::Client;
 use self::host::Start;
 use self::monitor::Monitor;
+use crate::bot::services::health::external::{Allowance, External};
 use crate::bot::{BotBuilder, BotOverrides, Flow, FlowOverrides, Route, RouteOverrides};
 use crate::redact::redact;
 
 pub use error::HandlerSetupError;
+pub(crate) use liveness::HUNG_AFTER;
 pub use routes::OPENAPI;
 
 /// A connection to a program that handles turns over HTTP. Cheap to clone.
@@ -89,6 +94,16 @@ impl HttpHandler {
         Ok(Self { client: Arc::new(Client::new(monitor)) })
     }
 
+    /// Replaces the secret. During a rotation, pass the old and the new secret on two lines, so
+    /// that each request is signed with both.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a secret is invalid. The previous secret then stays in use.
+    pub fn set_secret(&self, secret: &str) -> Result<(), HandlerSetupError> {
+        self.client.monitor.endpoint.set_secret(secret)
+    }
+
     /// Sets the URL at which the program reaches the [router](Self::router) of this process,
     /// including [`TURN_PATH`](Self::TURN_PATH). Turns wait until it is set.
     ///
@@ -112,8 +127,9 @@ impl HttpHandler {
     ///
     /// The handler takes [`Route::Any`], [`Route::WithPerson`], the flow name `handler`, the
     /// [chat state](crate::Ctx::chat_state) and the builder's [overrides](BotBuilder::overrides).
-    pub fn install(&self, builder: BotBuilder) -> BotBuilder {
+    pub fn install(&self, mut builder: BotBuilder) -> BotBuilder {
         let monitor = || self.client.monitor.clone();
+        builder.external = Some(monitor());
         let listed = monitor();
         let not_gathered = Route::when(move |message| listed.manifest().lists(&message.text));
         let builder = self.route(builder, not_gathered, Target::Alone);
@@ -162,12 +178,32 @@ impl HttpHandler {
     /// Run it for as long as the bot runs, because turns wait for the manifest at the start and
     /// after each outage of the program.
     pub async fn watch(&self) {
-        self.client.monitor.run().await;
+        self.client.monitor.run(|| self.client.has_requests()).await;
     }
 
-    /// Returns `true` if the program accepted the most recent request.
+    /// Returns `true` if the program accepted the most recent request, and has not stopped responding.
     pub fn is_reachable(&self) -> bool {
         self.client.monitor.is_reachable()
+    }
+
+    /// Resolves when the program is next found hung.
+    pub(crate) async fn hung(&self) {
+        // `self` holds the sender.
+        let _ = self.client.monitor.hangs.subscribe().changed().await;
+    }
+
+    /// Lets the program be silent for `duration` without counting as hung, until the result is dropped.
+    pub(crate) fn allow_silence(&self, duration: Duration) -> Allowance {
+        self.client.monitor.allow_silence(duration)
+    }
+
+    /// Records that the program's process has exited.
+    pub(crate) fn report_exit(&self, why: String) {
+        self.client.monitor.report_exit(why);
+    }
+
+    pub(crate) fn set_crash_looping(&self, is_looping: bool) {
+        self.client.monitor.set_crash_looping(is_looping);
     }
 }
 

@@ -17,12 +17,15 @@ use serde_json::Value;
 use super::endpoint::root_cause;
 use super::error::HandlerError;
 use super::monitor::Monitor;
+use super::service_names;
 use super::wire::BODY_BYTES_MAX;
 use super::wire::field::Field;
 use super::wire::op::{Action, Op, Query, StreamBegin};
 use super::wire::outcome::{Failure, Line, Outcome};
-use crate::bot::{BoxError, NoRetry, Result, RetryAfter, ServiceCrashed};
+use crate::bot::error::Exception;
+use crate::bot::{BoxError, NoRetry, Result, RetryAfter, ServiceCrashed, ServiceDown};
 
+const LARGE_BODY_BYTES: usize = 512 * 1024;
 const ERROR_BYTES_MAX: usize = 64 * 1024;
 const ERROR_TIMEOUT: Duration = Duration::from_secs(5);
 const LINES_TYPES: [&str; 2] = ["application/x-ndjson", "application/jsonl"];
@@ -68,8 +71,12 @@ async fn failure(monitor: &Monitor, response: Response<Incoming>) -> BoxError {
     let (head, body) = response.into_parts();
     let body = tokio::time::timeout(ERROR_TIMEOUT, Limited::new(body, ERROR_BYTES_MAX).collect());
     let body = body.await.ok().and_then(Result::ok).map(|body| body.to_bytes());
-    let Failure { mut message, may_retry, is_unknown, is_mismatch } =
+    let Failure { mut message, may_retry, is_unknown, is_mismatch, service, place } =
         Failure::parse(&body.unwrap_or_default());
+    if let Some(service) = service {
+        monitor.report_response(&head.headers);
+        return ServiceDown::new(service_names::intern(service), message).into();
+    }
     let status = head.status.as_u16();
     message.push_str(match status {
         300..=399 => "; redirects are not followed, so set the handler URL to the final address",
@@ -78,9 +85,12 @@ async fn failure(monitor: &Monitor, response: Response<Incoming>) -> BoxError {
         _ => "",
     });
     let mismatch = is_mismatch.then(|| HandlerError::Mismatch(message.clone()));
-    let error = HandlerError::Status { status, message };
+    let error: BoxError = match place {
+        Some(place) => Exception { message, place }.into(),
+        None => HandlerError::Status { status, message }.into(),
+    };
     if matches!(status, 300..=399 | 401 | 403 | 503) {
-        return monitor.report_outage(error.to_string()).into();
+        return monitor.report_rejection(error.to_string()).into();
     }
     monitor.report_response(&head.headers);
     if let Some(mismatch) = mismatch {
@@ -90,7 +100,7 @@ async fn failure(monitor: &Monitor, response: Response<Incoming>) -> BoxError {
         _ if is_unknown => HandlerError::UnknownConversation.into(),
         _ if !may_retry => NoRetry::new(error).into(),
         Some(delay) => RetryAfter::from_header(delay).because(error).into(),
-        None => error.into(),
+        None => error,
     }
 }
 
@@ -155,6 +165,10 @@ impl Reader {
             self.bytes += data.len();
             if self.bytes > BODY_BYTES_MAX {
                 return Err(HandlerError::TooLarge { max: BODY_BYTES_MAX }.into());
+            }
+            // Growing step by step would leave copies behind. Unused capacity is never touched.
+            if self.buffer.len() > LARGE_BODY_BYTES {
+                self.buffer.reserve(BODY_BYTES_MAX - self.bytes + data.len());
             }
             self.buffer.extend_from_slice(&data);
         }

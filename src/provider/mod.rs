@@ -87,6 +87,7 @@ pub mod format;
 mod hook;
 pub(crate) mod json;
 mod lease;
+pub(crate) mod limits;
 mod link;
 #[cfg(feature = "matrix")]
 pub mod matrix;
@@ -94,8 +95,11 @@ pub mod matrix;
 pub mod meta;
 mod pace;
 mod preview;
+mod probe;
+pub(crate) mod proxies;
 mod reach;
 mod receipt;
+pub(crate) mod replaceable;
 mod reply;
 mod reply_list;
 #[cfg(feature = "test-util")]
@@ -402,6 +406,15 @@ pub trait Provider: Send + Sync + 'static {
         Duration::ZERO
     }
 
+    /// Checks, without sending a message, whether this replica reaches the platform with valid
+    /// credentials. Defaults to `None`, which means that the provider cannot check.
+    ///
+    /// The bot probes after failures, to decide whether other replicas should take over, and to
+    /// detect the recovery. The future is dropped after 5 seconds, which counts as a failure.
+    async fn probe(&self) -> Option<Result<(), SendError>> {
+        None
+    }
+
     /// Declares the rows that the provider writes, so that a chat's rows are moved, exported and
     /// deleted with the chat. Defaults to an empty list. If the list is not empty, writing an
     /// undeclared row fails.
@@ -420,6 +433,12 @@ pub trait Provider: Send + Sync + 'static {
     /// the provider has no webhook. Defaults to `None`.
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {
         None
+    }
+
+    /// Resolves once the provider's credentials differ from those of its last run.
+    #[doc(hidden)]
+    async fn reconfigured(&self) {
+        std::future::pending().await
     }
 }
 
@@ -516,6 +535,10 @@ impl<P: Provider + ?Sized> Provider for Arc<P> {
         (**self).takeover_wait()
     }
 
+    async fn probe(&self) -> Option<Result<(), SendError>> {
+        (**self).probe().await
+    }
+
     fn stored_rows(&self) -> &'static [StoredRows] {
         (**self).stored_rows()
     }
@@ -526,5 +549,9 @@ impl<P: Provider + ?Sized> Provider for Arc<P> {
 
     fn webhook(&self) -> Option<Arc<dyn Webhook>> {
         (**self).webhook()
+    }
+
+    async fn reconfigured(&self) {
+        (**self).reconfigured().await;
     }
 }

@@ -12,10 +12,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use super::dead_letters::select;
 use super::errors::{check_rekey, check_sizes, failed, refused, took_effect};
 use super::{
-    Authority, Claim, CommitError, Consistency, Feature, FencedLock, Op, RekeyError, Store,
-    StoreError, Taken, files,
+    Authority, Claim, CommitError, Consistency, DeadLetterQuery, Feature, FencedLock, Op,
+    RekeyError, Store, StoreError, Taken, files,
 };
 use crate::clock::BootInstant;
 use crate::coordinator::error::LostReason;
@@ -28,7 +29,7 @@ use crate::machine::paged::Fetch;
 use crate::machine::records::{DeadLetter, JournalRecord, OutboxEntry, Row, TaskView as Task};
 use crate::machine::waiting::amended;
 use crate::machine::{
-    Authority as Holding, Command, LEVEL_11, LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, Machine,
+    Authority as Holding, Command, LEVEL_11, LEVEL_12, LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, Machine,
     Op as Step, QueueKey, QueueKind, Reply, RowKey as Key, UnsentReplies,
 };
 use crate::types::{ChatKey, Incarnation, Prefix, Revision, RowKey, TicketId};
@@ -248,6 +249,7 @@ impl Store for GroupStore {
             Feature::Version9 => self.group.command_level() >= 9,
             Feature::DurableSteps => self.has_namespace_level(LEVEL_DURABLE_STEPS),
             Feature::Version11 => self.has_namespace_level(LEVEL_11),
+            Feature::Version12 => self.has_namespace_level(LEVEL_12),
             _ => true,
         }
     }
@@ -473,6 +475,23 @@ impl Store for GroupStore {
         self.barrier().await?;
         let query = || Query::DeadLetters(self.prefix.clone());
         self.look_up(|machine| machine.dead_letter_summaries(&self.prefix), query).await
+    }
+
+    async fn dead_letter_page(
+        &self,
+        page: &DeadLetterQuery,
+    ) -> Result<Vec<DeadLetter>, StoreError> {
+        self.barrier().await?;
+        let query = || match self.group.command_level() >= LEVEL_12 {
+            true => Query::DeadLetterPage(self.prefix.clone(), page.clone()),
+            false => Query::DeadLetters(self.prefix.clone()),
+        };
+        let found = self.fetch(|machine| machine.fetch_dead_letters(&self.prefix, page), query);
+        Ok(select(found.await?, page))
+    }
+
+    fn attempts_max(&self) -> Option<u32> {
+        Some(look(&*self.group, |machine| machine.limits().attempts_max))
     }
 
     async fn settle_dead_letter(&self, ticket: TicketId, retry: bool) -> Result<bool, CommitError> {

@@ -14,6 +14,7 @@
 mod backends;
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;
+pub(crate) mod dead_letters;
 mod deadline;
 mod errors;
 mod ext;
@@ -44,6 +45,7 @@ pub use memory::MemoryStore;
 pub use crate::group::file_records::FILE_DAYS;
 pub use crate::group::{BLOB_BYTES_MAX, BlobId};
 pub use crate::machine::chat_deadlines::KIND_DEADLINE;
+pub use crate::machine::dead_letters::DeadLetterQuery;
 pub use crate::machine::{
     Admit, DeadLetter, Expect, JournalRecord, OutboxEntry, Outgoing, Row, TaskView as Task,
     UnsentReplies,
@@ -301,6 +303,8 @@ pub enum Feature {
     /// A store that wraps another store should return the inner store's result for this feature. Any other custom store
     /// must return `false`.
     Version11,
+    /// The data formats introduced in protocol version 12. See [`Feature::Version11`].
+    Version12,
 }
 
 /// A lock acquired with [`Store::acquire_lock_fenced`].
@@ -493,6 +497,20 @@ pub trait Store: Send + Sync + 'static {
     /// [`Store::dead_letters`].
     async fn dead_letter_summaries(&self) -> Result<Vec<DeadLetter>, StoreError> {
         self.dead_letters().await
+    }
+
+    /// Returns a page of dead letters, oldest first. An empty page is the last one. The default
+    /// implementation filters [`Store::dead_letters`].
+    async fn dead_letter_page(
+        &self,
+        query: &DeadLetterQuery,
+    ) -> Result<Vec<DeadLetter>, StoreError> {
+        Ok(dead_letters::select(self.dead_letters().await?, query))
+    }
+
+    /// Returns the number of attempts after which a message is a dead letter, if it is known.
+    fn attempts_max(&self) -> Option<u32> {
+        None
     }
 
     /// Requeues a dead letter if `retry` is `true`, and deletes it otherwise. Returns `false` if no

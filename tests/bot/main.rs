@@ -53,6 +53,7 @@ mod reported_chat_data;
 mod reported_content;
 mod reported_rate_limits;
 mod sends;
+mod sick_replicas;
 mod slack;
 mod sticky;
 mod support;

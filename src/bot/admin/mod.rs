@@ -6,6 +6,7 @@
 //! | `conversations` | lists conversations and leftovers, and sends commands |
 //! | `copy` | copies a conversation's rows for a deploy check |
 //! | `handoff` | starts and ends a human handoff |
+//! | `health` | this replica's current problems |
 //! | `reasons` | removes user data from the reason for a hold |
 //! | `replica_report` | what only this replica knows, for the console |
 //! | `signal` | sends a signal to a conversation |
@@ -15,6 +16,7 @@ pub(crate) mod chat_status;
 pub(crate) mod conversations;
 pub(crate) mod copy;
 mod handoff;
+pub(crate) mod health;
 pub(crate) mod reasons;
 pub(crate) mod replica_report;
 pub(crate) mod signal;

@@ -23,6 +23,7 @@ use crate::clock::BootInstant;
 use crate::coordinator::error::CoordinationError;
 use crate::coordinator::{Admission, Admit, Lead};
 use crate::machine::reply::Limit;
+use crate::provider::limits::PublicLimits;
 use crate::provider::{BadItem, DeliverError, Delivered, DeliveryFailure, Inbox, Notice};
 use crate::store::row_kinds::{CURSORS, PROVIDER_ROWS};
 use crate::store::{
@@ -55,7 +56,7 @@ pub(crate) struct BotInbox {
 impl Inbox for BotInbox {
     async fn deliver(&self, mut messages: Vec<Message>) -> Result<Vec<Delivered>, DeliverError> {
         self.services.calendar.stamp(&mut messages);
-        let ignored = self.remove_unusable_stops(&mut messages);
+        let ignored = self.remove_ignored(&mut messages);
         let admits = self.check(&messages)?;
         let spans = Enqueuing::begin(&self.services, &messages).await;
         let lead = self.lead()?;
@@ -76,7 +77,7 @@ impl Inbox for BotInbox {
         cursor: Vec<u8>,
     ) -> Result<Vec<Delivered>, DeliverError> {
         self.services.calendar.stamp(&mut messages);
-        let ignored = self.remove_unusable_stops(&mut messages);
+        let ignored = self.remove_ignored(&mut messages);
         let admits = self.check(&messages)?;
         let spans = Enqueuing::begin(&self.services, &messages).await;
         let lead = self.lead()?;
@@ -210,10 +211,17 @@ impl Inbox for BotInbox {
         }
     }
 
+    fn limits(&self) -> Option<&PublicLimits> {
+        self.services.intake.limits.get()
+    }
+
     fn connected(&self, provider: &str, connected: bool) {
         // One that is no longer the leader's says nothing of the leader's connection.
         if self.lead().is_ok() {
             self.services.connected(provider, connected);
+            if !connected {
+                self.services.health.suspect(provider);
+            }
         }
     }
 }
@@ -235,17 +243,24 @@ fn with_ignored(mut delivered: Vec<Delivered>, positions: &[usize]) -> Vec<Deliv
 }
 
 impl BotInbox {
-    /// Removes the stops if they cannot work, because an older bot would take one for a user's message.
-    fn remove_unusable_stops(&self, messages: &mut Vec<Message>) -> Vec<usize> {
-        let is_stop = |at: &usize| messages[*at].kind == KIND_STOP;
-        let positions: Vec<usize> = (0..messages.len()).filter(is_stop).collect();
-        if positions.is_empty()
-            || (self.services.mode.is_journaled() && self.services.has_version_11())
-        {
-            return Vec::new();
-        }
-        tracing::warn!("ignoring a stop button, which needs durability and protocol version 11");
-        messages.retain(|message| message.kind != KIND_STOP);
+    /// Removes the messages that are over their chat's limit, and the stops that an older bot would take for a user's
+    /// message. Returns their positions.
+    fn remove_ignored(&self, messages: &mut Vec<Message>) -> Vec<usize> {
+        let (mut positions, mut at) = (Vec::new(), 0);
+        messages.retain(|message| {
+            let is_unusable = message.kind == KIND_STOP
+                && !(self.services.mode.is_journaled() && self.services.has_version_11());
+            if is_unusable {
+                tracing::warn!(
+                    "ignoring a stop button, which needs durability and protocol version 11"
+                );
+            }
+            let is_ignored =
+                is_unusable || self.limits().is_some_and(|limits| limits.count(message).is_err());
+            positions.extend(is_ignored.then_some(at));
+            at += 1;
+            !is_ignored
+        });
         positions
     }
 

@@ -14,6 +14,7 @@
 //! | `preview`, `preview_edits` | show a streamed answer before its final reply exists |
 //! | `unsent` | reads what is to be sent next, and what of it is in doubt |
 //! | `send` | one send, for as long as its lease is renewed |
+//! | `transfer` | hands unsent replies to another replica |
 //! | `spans` | places a message's spans in its trace |
 //! | `failures` | failures that a platform reports late |
 //! | `undelivered`, `undelivered_rows` | replies that their platform did not take |
@@ -34,6 +35,7 @@ pub(crate) mod spans;
 mod tag_rows;
 pub(crate) mod tagged;
 pub(crate) mod tags;
+mod transfer;
 pub(crate) mod undelivered;
 pub(crate) mod undelivered_rows;
 pub(crate) mod unsent;

@@ -23,7 +23,8 @@ use tokio::sync::Notify;
 use super::drafts::Drafts;
 use super::failures::notify_conversation;
 use super::priority;
-use super::send::{Tries, back_off, hand_over};
+use super::send::{back_off, hand_over};
+use super::transfer;
 use super::undelivered;
 use super::unsent::{self, Page};
 use crate::bot::error::{ReplyError, RuntimeError};
@@ -32,6 +33,7 @@ use crate::bot::options::OnUnknown;
 use crate::bot::services::backlog::{Hold, LATE, TrackedRoom};
 use crate::bot::services::gate::{Blocked, Place};
 use crate::bot::services::send_state::{RoomTask, Sender};
+use crate::bot::services::tries::Tries;
 use crate::bot::services::{Phase, Services};
 use crate::content::Content;
 use crate::provider::{Body, ContentBody, Delivery, Priority, Provider, SendError};
@@ -88,24 +90,37 @@ async fn sending(services: Arc<Services>, room: String, wake: Arc<Notify>) {
         services.sender.rooms.lock().remove(&room);
         return;
     };
-    let (at_once, mut tries) = (services.sender.at_once(&room), Tries::default());
+    let (at_once, mut has_waited) = (services.sender.at_once(&room), false);
+    let mut tries = services.sender.transferred.lock().remove(&room).unwrap_or_default();
     let backlog = services.sender.backlog.track(&chat.channel);
     let mut place = Place::new(Priority::Reply, wake);
     loop {
         let mut sessions = services.sender.sessions();
         services.sender.looking(&room);
+        let heir = services.health.heir(&chat.channel);
+        if transfer::if_due(&services, (&chat.channel, &room), &tries, has_waited).await {
+            place.leave();
+            if services.sender.done(&room) {
+                return transfer::remember(&services, room, tries);
+            }
+            continue;
+        }
         let pass = {
             // The semaphore is never closed.
             let _permit = at_once.acquire().await.ok();
             pass(&services, provider.as_ref(), (&room, &chat), (&mut tries, &mut place), &backlog)
                 .await
         };
+        // An heir that was passed over because the room had not waited yet ends the wait at once.
+        let known = heir.filter(|_| has_waited);
+        has_waited |= matches!(pass, Pass::Queued | Pass::Wait(_));
         match pass {
             Pass::Queued => {
                 let is_leaving = tokio::select! {
                     biased;
                     () = left_to_others(&services, &chat.channel, place.priority) => true,
                     _ = sessions.changed() => false,
+                    () = transfer::new_heir(&services, &chat.channel, known) => false,
                     () = place.woken() => false,
                 };
                 if is_leaving && services.sender.done(&room) {
@@ -125,6 +140,7 @@ async fn sending(services: Arc<Services>, room: String, wake: Arc<Notify>) {
                     }
                     // Whoever has the outbox next may be this replica, and does not wait for this.
                     _ = sessions.changed() => {}
+                    () = transfer::new_heir(&services, &chat.channel, known) => {}
                     () = services.clock.sleep_until(until) => {}
                 }
             }
@@ -365,8 +381,16 @@ async fn send(
             let why = "the bot stopped before the platform responded".to_owned();
             Err(SendError::OutcomeUnknown { why })
         }
+        () = transfer::hopeless_send(services, provider.id()) => {
+            let why = "this replica lost contact with the platform while sending".to_owned();
+            Err(SendError::OutcomeUnknown { why })
+        }
         never = unanswered => never,
     };
+    if let Some(platform) = services.health.platforms.get(provider.id()) {
+        let now = services.clock.now();
+        platform.sent(sent.as_ref().err(), tries.failing_since().unwrap_or(now), now);
+    }
     if let Err(error) = &sent {
         backlog.failed(began, &error.to_string(), &delivery);
         backlog.held(chat, Hold::after(error));

@@ -94,6 +94,8 @@ impl Lifecycle {
         runtime.coordinator.declare_bot();
         runtime.coordinator.open().await?;
         runtime.scheduler.open().await?;
+        // If this fails, `watch_health` repeats it.
+        runtime.exchange_conditions().await;
         if runtime.mode.is_journaled() {
             runtime.tasks.spawn(admission::admitting(runtime.services.clone()));
             runtime.tasks.spawn(admission::watching(runtime.services.clone()));
@@ -119,6 +121,7 @@ impl Lifecycle {
                 self.runtime.tasks.spawn(providing(runtime, provider, self.link.clone()));
             }
         }
+        runtime.tasks.spawn(runtime.services.clone().watch_health());
         for job in &self.jobs {
             let (shared, job) = (runtime.clone(), job.clone());
             match job.job.durable_id() {
@@ -234,7 +237,8 @@ async fn listening(runtime: Arc<Runtime>, mut events: broadcast::Receiver<Coordi
 fn on_coordinator_event(runtime: &Arc<Runtime>, event: CoordinatorEvent) {
     match event {
         CoordinatorEvent::Opened { incarnation } => {
-            tracing::info!(%incarnation, "opened a coordinator session")
+            tracing::info!(%incarnation, "opened a coordinator session");
+            runtime.health.changed.notify_one();
         }
         CoordinatorEvent::Lost { incarnation, reason } => {
             tracing::warn!(
@@ -258,6 +262,7 @@ fn on_coordinator_event(runtime: &Arc<Runtime>, event: CoordinatorEvent) {
         }
         CoordinatorEvent::OutboxReady { chat } => Sender::ready(&runtime.services, chat),
         CoordinatorEvent::DeadLettered { chat, ticket, id } => {
+            runtime.health.outcomes.lock().dead_lettered(ticket);
             tell_of_failure(runtime, &chat, ticket, &id);
             let (services, key) = (runtime.services.clone(), chat.clone());
             runtime.tasks.spawn(async move { dead_causes::record(&services, key, ticket).await });

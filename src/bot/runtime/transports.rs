@@ -1,7 +1,6 @@
 //! Runs providers. One that allows a single session runs only on the replica elected for it.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,8 +10,10 @@ use crate::bot::error::RuntimeError;
 use crate::bot::events::{Event, FollowReason};
 use crate::bot::services::{Phase, lead_of};
 use crate::bot::turn::runtime::Runtime;
-use crate::coordinator::Permit;
 use crate::coordinator::error::LostReason;
+use crate::coordinator::peers::Peers;
+use crate::coordinator::{Lead, Permit};
+use crate::machine::Heir;
 use crate::provider::{Closed, Link, Provider};
 use crate::store::{Authority, CommitError, Op};
 
@@ -23,6 +24,8 @@ const PAUSE_CHECK: Duration = Duration::from_millis(100);
 /// How long a replica that steps down waits for its sends in flight, and how often it checks them.
 const RECORD_WAIT_MAX: Duration = Duration::from_secs(2);
 const RECORD_CHECK: Duration = Duration::from_millis(10);
+/// How long a provider has to close, if a healthier replica is waiting for its connection.
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Longest wait of a replica whose session another took, before it campaigns again.
 const EVICTED_WAIT_MAX: Duration = Duration::from_secs(300);
 /// Whoever led for so long is neither evicted in turn nor refused each time: what ends it now is new.
@@ -87,6 +90,7 @@ async fn run_once(runtime: &Runtime, provider: &Arc<dyn Provider>, link: &Link) 
     };
     if runtime.phase() == Phase::Open {
         runtime.metrics.connection_ended(provider.id(), &closed);
+        runtime.health.suspect(provider.id());
         let provider = provider.id().to_owned();
         runtime.events.error(None, RuntimeError::Provider { provider, why });
     }
@@ -157,15 +161,40 @@ async fn disconnected(runtime: &Runtime, provider: &str, down: Duration) {
     }
 }
 
-/// Asks a provider to close once the bot stops or is drained.
-async fn closing(runtime: &Runtime, close: tokio::sync::watch::Sender<bool>) -> Infallible {
+/// Asks a provider to close once the bot stops, is drained or yields to a healthier replica. Resolves if that replica
+/// has waited too long.
+async fn closing(runtime: &Runtime, provider: &str, close: tokio::sync::watch::Sender<bool>) {
     tokio::select! {
         biased;
         () = runtime.reached(Phase::Closing) => {}
         () = runtime.drain.becomes(true) => {}
+        () = runtime.health.yields(provider, true) => {
+            tracing::warn!(%provider, "handing the platform connection to a healthier replica");
+            close.send_replace(true);
+            return runtime.clock.sleep_until(runtime.clock.now() + CLOSE_WAIT_MAX).await;
+        }
     }
     close.send_replace(true);
     std::future::pending().await
+}
+
+/// Records the sends in flight, and leaves the waiting replies to the next leader. Any reply that this replica still
+/// owns when it releases the lease is in doubt.
+async fn settle_replies(runtime: &Runtime, provider: &str, lead: &Lead) {
+    let can_transfer = Peers::of(&*runtime.coordinator).is_some();
+    runtime.health.set_heir(provider, can_transfer.then(|| Heir::NextLeader(lead.fence())));
+    let settled = async {
+        let sender = &runtime.sender;
+        while sender.has_unrecorded(provider) || (can_transfer && sender.is_sending(provider)) {
+            tokio::time::sleep(RECORD_CHECK).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = lead.lost() => {}
+        _ = tokio::time::timeout(RECORD_WAIT_MAX, settled) => {}
+    }
+    runtime.health.set_heir(provider, None);
 }
 
 /// Resolves if the bot is stopping while it is paused. A paused provider cannot close, and would delay the shutdown.
@@ -187,13 +216,17 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
         tokio::select! {
             biased;
             () = runtime.reached(Phase::Closing) => return,
-            () = runtime.drain.becomes(false) => {}
+            () = async {
+                runtime.drain.becomes(false).await;
+                runtime.health.yields(provider.id(), false).await;
+            } => {}
         }
         runtime.events.emit(Event::Follower { name: name.clone(), reason });
         let lead = tokio::select! {
             biased;
             () = runtime.reached(Phase::Closing) => return,
             () = runtime.drain.becomes(true) => continue,
+            () = runtime.health.yields(provider.id(), true) => continue,
             lead = runtime.campaign(&name, provider.takeover_wait()) => lead,
         };
         let lead = match lead {
@@ -234,7 +267,7 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
                 reason = FollowReason::SteppedDown;
             }
             () = later.bring(&runtime.services, &lead), if runtime.mode.is_journaled() => {}
-            never = closing(&runtime, close) => match never {},
+            () = closing(&runtime, provider.id(), close) => reason = FollowReason::SteppedDown,
         }
         runtime.connected(provider.id(), false);
         if closed == Some(Closed::Asked) && lead.check().is_ok() {
@@ -244,20 +277,11 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
                 () = runtime.reached(Phase::Closing) => {
                     return runtime.retained_leads.lock().push(lead);
                 }
+                () = runtime.health.yields(provider.id(), true) => {}
                 () = runtime.is_quiet(provider.id()) => {}
             }
         }
-        // The next holder would send a delivered reply again unless it is recorded as sent.
-        let recorded = async {
-            while runtime.sender.has_unrecorded(provider.id()) {
-                tokio::time::sleep(RECORD_CHECK).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            _ = lead.lost() => {}
-            _ = tokio::time::timeout(RECORD_WAIT_MAX, recorded) => {}
-        }
+        settle_replies(&runtime, provider.id(), &lead).await;
         runtime.leads(provider.id(), false);
         if reason == FollowReason::SteppedDown && runtime.phase() == Phase::Open {
             let lost = LostReason::SteppedDown;
@@ -273,8 +297,15 @@ pub(crate) async fn leading(runtime: Arc<Runtime>, provider: Arc<dyn Provider>, 
             _ => 0,
         };
         let wait = RESTART_WAIT * 2_u32.saturating_pow(evictions.min(16));
-        if !waited(&runtime, wait.min(EVICTED_WAIT_MAX)).await {
-            return;
+        if evictions > 0 {
+            runtime.health.resting.lock().insert(provider.id().to_owned());
+            runtime.health.changed.notify_one();
         }
+        tokio::select! {
+            biased;
+            is_open = waited(&runtime, wait.min(EVICTED_WAIT_MAX)) => if !is_open { return },
+            () = provider.reconfigured() => evictions = 0,
+        }
+        runtime.health.resting.lock().remove(provider.id());
     }
 }

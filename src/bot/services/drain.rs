@@ -5,9 +5,9 @@
 //! up its transports, and refuses messages once balancers had the time to notice.
 //!
 //! Invariants:
-//! * It stays a live replica: what it accepted, and what comes to it from one that died, is handled as ever.
+//! * It stays a live replica: it finishes its running turns, and handles what no peer can.
 //! * A transport's lead is given back after the last reply in its name, so that none is sent twice.
-//! * It ends with the process, or when it is taken back; the group knows nothing of it.
+//! * It ends with the process, or when it is taken back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::watch;
 pub struct Draining {
     /// Whether the replica still accepts messages because the notice period has not ended.
     pub takes_messages: bool,
-    /// The number of messages and jobs in progress.
+    /// The number of messages and jobs in progress, and of chats whose replies are moving to another replica.
     pub at_work: usize,
     /// The ids of the providers that this replica still leads.
     pub transports: Vec<String>,

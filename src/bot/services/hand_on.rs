@@ -21,6 +21,7 @@ impl Services {
         if begins {
             tracing::info!("draining: transferring work to other replicas");
             self.coordinator.keep_turns(None);
+            self.health.changed.notify_one();
         }
     }
 
@@ -28,6 +29,7 @@ impl Services {
     pub(crate) fn end_drain(&self) {
         if self.drain.refuses.send_replace(None).is_some() && self.phase() == Phase::Open {
             tracing::info!("drain canceled; this replica accepts work again");
+            self.health.changed.notify_one();
             self.coordinator.keep_turns(self.sticky.filter(|_| !self.mode.is_journaled()));
         }
     }
@@ -36,10 +38,13 @@ impl Services {
     pub(crate) fn draining(&self) -> Option<Draining> {
         let from = (*self.drain.refuses.borrow())?;
         let counts = self.drain.at_work.values().chain([&self.drain.jobs]);
+        let is_moving = |id: &&String| self.health.heir(id).is_some();
+        let moving = self.providers.keys().filter(is_moving).map(|id| self.sender.rooms_of(id));
+        let moving: usize = moving.sum();
         let leads = self.leads.borrow();
         Some(Draining {
             takes_messages: self.clock.now() < from,
-            at_work: counts.map(|count| count.load(Ordering::Acquire)).sum(),
+            at_work: counts.map(|count| count.load(Ordering::Acquire)).sum::<usize>() + moving,
             transports: leads
                 .iter()
                 .filter(|(_, leads)| **leads)
@@ -51,10 +56,7 @@ impl Services {
     /// Resolves when a provider has nothing at work and nothing on its way out, or after as long as a stop would wait.
     pub(crate) async fn is_quiet(&self, provider: &str) {
         let until = self.clock.now() + self.stop_within;
-        let sends = || {
-            let rooms = self.sender.rooms.lock();
-            rooms.keys().any(|room| room.split(':').next() == Some(provider))
-        };
+        let sends = || self.sender.rooms_of(provider) > 0;
         let works = || {
             let count = self.drain.at_work.get(provider);
             count.is_some_and(|count| count.load(Ordering::Acquire) > 0)

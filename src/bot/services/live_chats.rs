@@ -187,6 +187,12 @@ impl LiveChats {
         Held { chat: chat.clone(), chats: self.chats.clone(), guard: Some(guard) }
     }
 
+    /// Returns `true` if the chat has a conversation that its checkpoint does not describe completely.
+    pub(crate) async fn is_only_in_memory(&self, chat: &ChatKey, now: BootInstant) -> bool {
+        let held = self.hold(chat, now).await;
+        held.guard.iter().flat_map(|slot| slot.iter()).any(|live| !live.can_be_unloaded())
+    }
+
     fn slot(&self, key: &ChatKey, now: BootInstant) -> Slot {
         let Chats { all, reviews, review_after } = &mut *self.chats.lock();
         let Some(chat) = all.get_mut(key) else {

@@ -6,11 +6,14 @@
 //! |---|---|
 //! | `commit_mode` | journaled or direct committing |
 //! | `drain`, `hand_on` | hands on what this replica does, before its stop |
+//! | `health` | what this replica can do, compared with its peers |
 //! | `live_chats` | conversations that wait in this process's memory |
 //! | `intake` | what waits for its admission |
 //! | `seen` | message ids that a bot without durability remembers |
 //! | `send_state` | which chats are being sent to, and how far |
+//! | `tries` | paces and limits the retries of a reply |
 //! | `backlog` | counts unsent replies, and warns about failing ones |
+//! | `open_calls` | stores the unfinished calls of failed messages |
 //! | `dead_causes` | stores the time and error of dead letters |
 //! | `gate` | applies the platform's rate limits, and lets urgent messages go first |
 //! | `outgoing` | the hooks for outgoing messages |
@@ -23,13 +26,16 @@ pub(crate) mod dead_causes;
 pub(crate) mod drain;
 pub(crate) mod gate;
 mod hand_on;
+pub(crate) mod health;
 pub(crate) mod intake;
 pub(crate) mod live_chats;
+pub(crate) mod open_calls;
 pub(crate) mod outgoing;
 pub(crate) mod recent;
 pub(crate) mod retry_delay;
 pub(crate) mod seen;
 pub(crate) mod send_state;
+pub(crate) mod tries;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -146,6 +152,7 @@ pub(crate) struct Services {
     pub(crate) phase: watch::Sender<Phase>,
     /// Whether others are to take over what this replica does, though it goes on.
     pub(crate) drain: Drain,
+    pub(crate) health: health::Health,
     /// True once providers are to stop; what [`crate::provider::Link::closing`] waits for.
     pub(crate) closing: tokio::sync::watch::Sender<bool>,
     /// One permit a running turn.

@@ -10,6 +10,7 @@ use tokio::sync::{Notify, Semaphore};
 use super::backlog::Backlog;
 use super::gate::Gates;
 use super::recent::Recent;
+use super::tries::Tries;
 use crate::types::Incarnation;
 use crate::watch;
 
@@ -42,6 +43,8 @@ pub(crate) struct Sender {
     pub(crate) unmarked: Mutex<HashMap<String, (Incarnation, u64)>>,
     // Rooms whose first unsent entry may have gone out already: whoever was to send it died.
     pub(crate) doubtful: Mutex<HashSet<String>>,
+    /// The state of the replies that this replica has transferred, in case they return.
+    pub(crate) transferred: Mutex<HashMap<String, Tries>>,
     // Whether a stop came before the record of something that was sent.
     pub(crate) in_doubt: AtomicBool,
     // Channel → the places of those that send there.
@@ -68,6 +71,7 @@ impl Default for Sender {
             sent,
             unmarked,
             doubtful,
+            transferred: Mutex::default(),
             in_doubt,
             at_once,
             gates,
@@ -122,6 +126,11 @@ impl Sender {
         // In this order, because a task notes its last reply before it ends.
         let has_task = self.rooms.lock().keys().any(is_its);
         has_task || self.unmarked.lock().keys().any(is_its)
+    }
+
+    /// Returns the number of this provider's rooms that have a running task.
+    pub(crate) fn rooms_of(&self, provider: &str) -> usize {
+        self.rooms.lock().keys().filter(|room| room.split(':').next() == Some(provider)).count()
     }
 
     /// Like [`Sender::is_sending`], but ignores the replies that wait for a retry or a rate limit.

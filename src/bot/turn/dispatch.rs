@@ -7,7 +7,7 @@ use super::inbound::Inbound;
 use super::kind::Kind;
 use super::scope::Stored;
 use super::state::{End, Exit, OpenConversation, TurnRun};
-use super::{command, enter, failures, give_on, handoff, hold, stored, wake};
+use super::{blame, command, enter, failures, give_on, handoff, hold, stored, wake};
 use crate::bot::calls::ledger::{self, Host};
 use crate::bot::conversation::checkpoint::{self, Checkpoint};
 use crate::bot::conversation::position::first_id;
@@ -24,6 +24,7 @@ pub(super) async fn dispatch(run: &TurnRun, batch: &mut Batch, held: &mut Held) 
     };
     if let End::Failed(error) = &end
         && matches!(error.service_failure(), Some(ServiceFailure::Down(_)))
+        && run.runtime.current_overrides().is_err()
         && Box::pin(give_on::give_back(run)).await
     {
         return End::Skipped;
@@ -44,6 +45,9 @@ async fn work(
     held: &mut Held,
 ) -> Exit {
     let scope = &run.scope;
+    if scope.is_canceled() {
+        return Err(blame::canceled(run));
+    }
     read_overrides(run)?;
     if scope.kind != Kind::Forget {
         *found = look(run, held).await.map_err(|error| match scope.kind {

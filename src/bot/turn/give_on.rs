@@ -13,12 +13,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::runtime::Runtime;
 use super::state::{End, Exit, OpenConversation, TurnRun};
 use crate::bot::context::Ctx;
 use crate::bot::error::RuntimeError;
 use crate::bot::events::Interruption;
 use crate::bot::handover::{Fallback, Interrupted};
 use crate::bot::services::Phase;
+use crate::coordinator::Turn;
 use crate::store::row_kinds::ROUTING;
 use crate::store::{Expect, Op, RowKey};
 use crate::types::{Incarnation, TicketId};
@@ -121,6 +123,15 @@ pub(super) async fn offer(run: &TurnRun) -> Exit<()> {
         Given::Away => Err(End::Skipped),
         Given::Here { .. } => Ok(()),
     }
+}
+
+/// Returns `true` if another replica has passed the message to this one, whose code may be the only one that matches.
+pub(super) async fn is_offered(runtime: &Runtime, turn: &Turn) -> bool {
+    let row = runtime.store.read(&ROUTING.of(turn.key()), runtime.mode.consistency(turn)).await;
+    let looked = row.ok().flatten().and_then(|row| serde_json::from_slice(&row.value).ok());
+    looked.is_some_and(|looked: Looked| {
+        looked.ticket == turn.ticket() && !looked.by.contains(&turn.incarnation())
+    })
 }
 
 /// Returns a message that was passed to this replica, whose handler is down. Returns `true` if it has done so.

@@ -29,11 +29,16 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Room for interrupted messages at work.
 pub(crate) struct Apart {
     pub(crate) room: Arc<Semaphore>,
+    /// Orders the retries after a hang.
+    pub(crate) line: tokio::sync::Mutex<()>,
 }
 
 impl Default for Apart {
     fn default() -> Self {
-        Self { room: Arc::new(Semaphore::new(AT_ONCE_MAX as usize)) }
+        Self {
+            room: Arc::new(Semaphore::new(AT_ONCE_MAX as usize)),
+            line: tokio::sync::Mutex::new(()),
+        }
     }
 }
 

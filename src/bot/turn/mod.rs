@@ -53,11 +53,14 @@
 //! | `turn_loop` | takes granted turns and has them worked on |
 //! | `interrupted` | messages whose process ended are handled apart |
 //! | `postpone` | retries a message without using an attempt, after a service has failed |
+//! | `placement` | moves a message to a healthier replica |
+//! | `blame`, `suspects` | find the message that has hung or crashed a handler |
 //! | `outages` | paces the messages that wait for a service |
 //! | `timers` | ends waits that take too long |
 //! | `step_timer` | stops steps that block their thread |
 
 mod addressing;
+mod blame;
 mod calls;
 mod cleanup;
 mod command;
@@ -80,10 +83,12 @@ mod hold;
 mod inbound;
 pub(crate) mod interrupted;
 mod kind;
+mod last_attempt;
 mod late;
 mod leftovers;
 pub(crate) mod outages;
 pub(crate) mod people;
+mod placement;
 pub(crate) mod postpone;
 mod recent;
 mod replay;
@@ -96,6 +101,7 @@ pub(crate) mod step_timer;
 pub(crate) mod stop;
 mod stored;
 pub(crate) mod stream;
+mod suspects;
 mod taps;
 pub(crate) mod timers;
 pub(crate) mod turn_loop;

@@ -2,7 +2,7 @@
 //!
 //! The replica reassigns the message to itself. That counts no attempt, issues a new fencing token (turn rule 9), and
 //! withdraws `Coordinator::begin`, so a crash of the replica during the wait is not blamed on the message. A note in
-//! memory makes the new turn wait before it starts. Any other replica starts at once, and finds out for itself.
+//! memory makes the new turn wait before it starts. It may [move](super::placement) to another replica, which starts at once.
 //!
 //! Crashes are counted in a row, and are isolated like [interruptions](super::interrupted). Replicas can share a
 //! service, so the last retries also hold a leader lease.
@@ -12,8 +12,10 @@ use std::time::Duration;
 use super::outages::Outage;
 use super::runtime::Runtime;
 use super::state::TurnRun;
+use super::suspects::{self, Quarantine};
 use crate::bot::error::{RuntimeError, ServiceFailure};
 use crate::bot::services::Phase;
+use crate::bot::services::health::condition::Fitness;
 use crate::coordinator::{Lead, Turn};
 use crate::store::row_kinds::RETRY_DELAYS;
 use crate::store::{Expect, Op, RowKey, StoreError};
@@ -37,6 +39,9 @@ pub(crate) struct Rerun {
     /// The outage that ended the previous turn.
     pub(super) outage: Option<Outage>,
     pub(super) crashes: u32,
+    /// Whether one of the crashes was a hang.
+    has_hung: bool,
+    quarantine: Option<Quarantine>,
     isolation: Option<Lead>,
 }
 
@@ -51,10 +56,20 @@ impl Rerun {
             tracing::warn!(%error, "failed to read a count of crashes; retrying without isolation");
             0
         });
+        if self.crashes > 0 {
+            let row = runtime.store.read(&hang_row(turn), runtime.mode.consistency(turn)).await;
+            self.has_hung = row.is_ok_and(|row| row.is_some());
+        }
     }
 
-    /// Waits until no other message is being retried alone, if this one has to be.
+    /// Undoes [`Rerun::isolate`].
+    pub(super) fn end_isolation(&mut self) {
+        (self.quarantine, self.isolation) = (None, None);
+    }
+
+    /// Waits until the message cannot be mistaken for another cause of a crash.
     pub(super) async fn isolate(&mut self, runtime: &Runtime) {
+        Quarantine::ended(runtime).await;
         while self.crashes >= CRASHES_UNTIL_ALONE && self.isolation.is_none() {
             match runtime.campaign(ISOLATION_LEASE, Duration::ZERO).await {
                 Ok(lease) => self.isolation = Some(lease),
@@ -64,7 +79,17 @@ impl Rerun {
                 }
             }
         }
+        if self.has_hung {
+            suspects::file_in(runtime).await;
+        }
+        if self.crashes >= CRASHES_MAX - 1 {
+            self.quarantine = Some(Quarantine::begin(runtime));
+        }
     }
+}
+
+fn hang_row(turn: &Turn) -> RowKey {
+    RETRY_DELAYS.row(format_args!("hang/{}", turn.ticket()))
 }
 
 fn crashes_row(turn: &Turn) -> RowKey {
@@ -97,6 +122,7 @@ impl Rerun {
         };
         if let Some(outage) = earlier.filter(|outage| !is_still_down(outage)) {
             outage.end();
+            run.runtime.health.outcomes.lock().service_recovered(outage.service());
         }
         match failed.filter(|_| run.scope.check().is_ok()) {
             None => Postponing::No,
@@ -111,6 +137,10 @@ impl Rerun {
                     }
                     _ => String::new(),
                 };
+                let health = &run.runtime.health;
+                if !matches!(health.handler_fault(now), Some((Fitness::Down, _))) {
+                    health.outcomes.lock().service_failed(service, cause.clone(), now);
+                }
                 if outage.take_report(cause, now) {
                     run.scope.report_failure(error.clone());
                 }
@@ -121,10 +151,13 @@ impl Rerun {
 
     async fn after_crash(&self, run: &TurnRun, error: &RuntimeError) -> Postponing {
         let is_alone = self.isolation.is_some();
+        if self.crashes == 0 {
+            run.runtime.health.outcomes.lock().crashed(run.scope.now());
+        }
         if is_alone {
             run.scope.wait(AFTER_CRASH, Phase::Cutting).await;
         }
-        match count_crash(run).await {
+        match count_crash(run, self.has_hung).await {
             Ok(crashes) if is_alone && crashes >= CRASHES_MAX => Postponing::GivenUp,
             Ok(_) => {
                 run.scope.report_failure(error.clone());
@@ -139,14 +172,21 @@ impl Rerun {
     }
 }
 
-async fn count_crash(run: &TurnRun) -> Result<u32, RuntimeError> {
+async fn count_crash(run: &TurnRun, had_hung: bool) -> Result<u32, RuntimeError> {
     let turn = run.scope.turn();
     let stored = stored_crashes(&run.runtime, turn).await;
     let stored = stored.map_err(|source| run.scope.read_error(source))?;
-    let crashes = stored.saturating_add(1);
-    let (row, value) = (crashes_row(turn), crashes.to_string().into_bytes());
-    let put = Op::Put { row, value, expect: Expect::Any, ttl_ms: Some(CRASHES_TTL_MS) };
-    let written = run.scope.write_now(&[put]).await;
+    // A hang costs far more time than a crash, so the second one leaves only the last attempt.
+    let has_hung = run.scope.has_hung();
+    let crashes =
+        stored.saturating_add(1).max(if has_hung && had_hung { CRASHES_MAX - 1 } else { 0 });
+    let put = |row| {
+        let value = crashes.to_string().into_bytes();
+        Op::Put { row, value, expect: Expect::Any, ttl_ms: Some(CRASHES_TTL_MS) }
+    };
+    let rows = std::iter::once(crashes_row(turn)).chain(has_hung.then(|| hang_row(turn)));
+    let puts: Vec<Op> = rows.map(put).collect();
+    let written = run.scope.write_now(&puts).await;
     written.map_err(|source| run.scope.commit_error(source))?;
     Ok(crashes)
 }

@@ -156,7 +156,7 @@ pub(crate) async fn drive<T>(
             }
             () = runtime.clock.sleep_until(times_out_at.min(flush_at)) => {
                 let now = runtime.clock.now();
-                if now >= scope.step_started_at() + scope.step_timeout() {
+                if now >= scope.step_started_at() + scope.step_timeout() || scope.is_aborted() {
                     scope.note_timeout();
                     break Driven::Aborted(LostReason::Settled);
                 }

@@ -112,6 +112,7 @@ impl Scope {
         };
         Arc::new(Self {
             reply_count: turn.said_before().into(),
+            run: parts::RunState::new(attempt, services.health.hangs()),
             step_clock: parts::StepClock::new(services.clock.now()).into(),
             turn,
             message,
@@ -126,7 +127,6 @@ impl Scope {
             typing: parts::Typing::default(),
             sent: Mutex::default(),
             waits: Mutex::default(),
-            run: parts::RunState::new(attempt),
             streams: parts::Streams::default(),
             pauses: handoff::Pauses::default(),
             calls: Ledger::default(),

@@ -4,7 +4,6 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use futures_util::future::join;
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 
@@ -14,15 +13,18 @@ use super::forward::forward;
 use super::gather::Batch;
 use super::interrupted::{pause, share};
 use super::kind::Kind;
+use super::placement::Placement;
 use super::postpone::Rerun;
 use super::runtime::Runtime;
 use super::scope::Scope;
 use super::state::TurnRun;
+use super::{blame, suspects};
 use crate::bot::delivery::gathered::Journaled;
 use crate::bot::delivery::spans;
 use crate::bot::error::RuntimeError;
 use crate::bot::recent_failures::FailedAttempt;
 use crate::bot::services::{Phase, retry_delay};
+use crate::coordinator::peers::take_received;
 use crate::coordinator::{Interruptions, JournaledTurn, Ticket, Turn};
 use crate::store::JournalRecord;
 use crate::task;
@@ -63,8 +65,10 @@ pub(crate) async fn journaled(runtime: Arc<Runtime>) {
         let Some((permit, journaled)) = next else { return };
         runtime.intake.came(journaled.turn.ticket());
         let postponed = runtime.postponed.take(journaled.turn.ticket());
-        if journaled.record.attempts > 0 || postponed.is_some() {
-            retry(runtime.clone(), journaled, Rerun::after(postponed.flatten()));
+        let is_received = take_received(&*runtime.coordinator, journaled.turn.ticket());
+        let is_retry = journaled.record.attempts > 0 || postponed.is_some();
+        if is_retry || is_received || !runtime.health.is_fit() {
+            retry(runtime.clone(), journaled, Rerun::after(postponed.flatten()), is_retry);
             continue;
         }
         let JournaledTurn { turn, record } = journaled;
@@ -151,6 +155,7 @@ pub(crate) async fn work(
     let turn = async {
         let mut batch = Batch::new(gathered);
         let end = dispatch(&run, &mut batch, &mut held).await;
+        let end = blame::review(&run, end).await;
         finisher.finish(end, batch, &mut held).await;
     };
     tokio::select! {
@@ -178,8 +183,8 @@ async fn make_room_once_streaming(run: &TurnRun, finisher: &Finisher<'_>) -> Inf
     std::future::pending().await
 }
 
-/// Handles a message again when its time has come, or abandons it if crashes have used up its attempts.
-fn retry(runtime: Arc<Runtime>, journaled: JournaledTurn, mut rerun: Rerun) {
+/// Starts a message that may have to wait or move, or abandons it if crashes have used up its attempts.
+fn retry(runtime: Arc<Runtime>, journaled: JournaledTurn, mut rerun: Rerun, is_retry: bool) {
     let JournaledTurn { turn, record } = journaled;
     let known = runtime.coordinator.interruptions(&turn);
     if let Some(Interruptions { times, left }) = known {
@@ -206,15 +211,41 @@ fn retry(runtime: Arc<Runtime>, journaled: JournaledTurn, mut rerun: Rerun) {
             biased;
             _ = turn.lost() => return,
             () = runtime.reached(Phase::Closing) => None,
-            begun = begin(&runtime, &turn, known, &mut rerun) => begun,
+            begun = place(&runtime, &turn, record.attempts, known, &mut rerun) => begun,
         };
         let Some(permits) = begun else {
             drop(rerun);
             return forward(&runtime, turn).await;
         };
-        let rerun = Some(Box::new(rerun));
+        let rerun = (is_retry || rerun.crashes > 0).then(|| Box::new(rerun));
         runtime.tasks.spawn(journaled_turn(runtime.clone(), turn, record, permits, rerun));
     });
+}
+
+/// Like [`begin`], but also returns `None` after moving the message to a better replica.
+async fn place(
+    runtime: &Runtime,
+    turn: &Turn,
+    attempts: u32,
+    known: Option<Interruptions>,
+    rerun: &mut Rerun,
+) -> Option<Vec<OwnedSemaphorePermit>> {
+    rerun.load(runtime, turn).await;
+    let Some(placement) = Placement::new(runtime, turn, attempts, rerun).await else {
+        return begin(runtime, turn, known, rerun).await;
+    };
+    loop {
+        let improves = placement.improves();
+        if placement.try_move().await {
+            return None;
+        }
+        tokio::select! {
+            biased;
+            permits = begin(runtime, turn, known, rerun) => return permits,
+            () = improves => {}
+        }
+        rerun.end_isolation();
+    }
 }
 
 /// Waits until the message may be retried, and announces an interrupted one. Returns `None` if its turn is lost.
@@ -226,7 +257,7 @@ async fn begin(
 ) -> Option<Vec<OwnedSemaphorePermit>> {
     let how = runtime.mode.consistency(turn);
     let delay = retry_delay::of_message(turn.ticket());
-    join(retry_delay::wait(runtime, &delay, how), rerun.load(runtime, turn)).await;
+    retry_delay::wait(runtime, &delay, how).await;
     let crashed =
         (rerun.crashes > 0).then_some(Interruptions { times: rerun.crashes, left: u32::MAX });
     let interruptions = || known.into_iter().chain(crashed);
@@ -234,6 +265,9 @@ async fn begin(
         outage.wait(&*runtime.clock).await;
     } else if let Some(pause) = interruptions().map(|known| pause(known.times)).max() {
         runtime.clock.sleep_until(runtime.clock.now() + pause).await;
+    }
+    if rerun.crashes > 1 {
+        suspects::spare_last_handler(runtime, turn.ticket()).await;
     }
     // Neither semaphore is ever closed.
     let mut permits = Vec::new();

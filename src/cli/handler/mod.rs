@@ -5,8 +5,10 @@
 //! cluster listener. The public listener also stays open during a drain, and until the bot has stopped.
 
 pub(crate) mod process;
+mod secret_file;
 
 use std::net::{TcpStream, ToSocketAddrs};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
@@ -19,6 +21,7 @@ use super::failure::Failure;
 use super::frame::Entry;
 use super::output::quoted;
 use super::ports;
+use crate::bot::services::health::external::Allowance;
 use crate::bot::{Bot, BotError};
 use crate::config::{HandlerSettings, HostPort, Layers, is_loopback, is_loopback_url};
 use crate::handler::HttpHandler;
@@ -39,12 +42,16 @@ pub(crate) struct Handler {
     pub(crate) http: HttpHandler,
     pub(crate) url: Url,
     pub(crate) secret: Option<String>,
+    /// The file from which the secret is reloaded. A command keeps the secret that it was started with.
+    pub(crate) secret_file: Option<PathBuf>,
     /// The `handler_turn_url` setting.
     pub(crate) turn_url: Option<Url>,
     /// The command that serves `url`. It is empty if the handler is started separately.
     command: Vec<String>,
     /// Canceled once the command has accepted a connection, or from the start if there is no command.
     pub(crate) has_listened: CancellationToken,
+    /// Lets the handler block for as long as an explicit `step_timeout`.
+    allowance: Option<Allowance>,
 }
 
 impl Handler {
@@ -80,7 +87,12 @@ impl Handler {
         if is_check && settings.url.is_none() {
             settings.url = "http://127.0.0.1:1".parse().ok();
         }
-        Self::new(settings, command).map(Some)
+        let mut handler = Self::new(settings, command)?;
+        // `Settings` rejects an invalid value.
+        let step_timeout =
+            layers.read("step_timeout", |text| Ok(humantime::parse_duration(text).ok()))?.flatten();
+        handler.allowance = step_timeout.map(|limit| handler.http.allow_silence(limit));
+        Ok(Some(handler))
     }
 
     /// Fails if the handler has a command whose program cannot be started.
@@ -95,7 +107,8 @@ impl Handler {
 
     /// Creates a handler. A command gets a free port and a random secret, unless the settings specify them.
     pub(crate) fn new(settings: HandlerSettings, command: &[String]) -> Result<Self, Failure> {
-        let HandlerSettings { url, mut secret, turn_url } = settings;
+        let HandlerSettings { url, mut secret, secret_file, turn_url } = settings;
+        let secret_file = secret_file.filter(|path| command.is_empty() && path.is_file());
         let url = url.map_or_else(free_url, Ok)?;
         let has_listened = CancellationToken::new();
         if command.is_empty() {
@@ -115,7 +128,16 @@ impl Handler {
             http.set_turn_url(&with_turn_path(url.clone()))
                 .map_err(|error| Failure::Usage(error.to_string()))?;
         }
-        Ok(Self { http, url, secret, turn_url, command: command.to_vec(), has_listened })
+        Ok(Self {
+            http,
+            url,
+            secret,
+            secret_file,
+            turn_url,
+            command: command.to_vec(),
+            allowance: None,
+            has_listened,
+        })
     }
 
     /// Starts the handler's command, if it has one. The command runs until the result is dropped.
@@ -136,6 +158,7 @@ impl Handler {
             address: self.address(),
             secret: secret.clone(),
             has_listened: self.has_listened.clone(),
+            http: self.http.clone(),
             mode,
             restart,
         };
@@ -217,11 +240,12 @@ impl Handler {
         }
     }
 
-    /// Keeps the bot's options in line with the handler's manifest, until the result is dropped.
+    /// Follows the handler's manifest and the secret's file, until the result is dropped.
     pub(crate) fn follow_manifest(&self) -> AbortOnDropHandle<()> {
         let http = self.http.clone();
+        let secret = self.secret_file.clone().zip(self.secret.clone());
         AbortOnDropHandle::new(task::spawn(async move {
-            http.watch().await;
+            tokio::join!(http.watch(), secret_file::follow(&http, secret));
         }))
     }
 

@@ -28,6 +28,7 @@ use super::SECRET_VARIABLE;
 use crate::cli::failure::Failure;
 use crate::cli::output::{escape, say};
 use crate::config::HostPort;
+use crate::handler::{HUNG_AFTER, HttpHandler};
 use crate::json_log;
 use crate::platform::ProcessGroup;
 use crate::supervise::{PARENT_VARIABLE, SOCKET_VARIABLE};
@@ -38,6 +39,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// The backoff is reset after the command has run for this long.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
+/// The number of exits, without a stable run in between, that make a crash loop.
+const LOOP_EXITS: u32 = 3;
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the command may take to listen before a hint is printed.
 const HINT_AFTER: Duration = Duration::from_secs(10);
@@ -92,6 +95,7 @@ pub(super) struct Options {
     pub(super) secret: String,
     /// Canceled when the command first accepts a connection.
     pub(super) has_listened: CancellationToken,
+    pub(super) http: HttpHandler,
     pub(super) mode: Mode,
     pub(super) restart: bool,
 }
@@ -107,7 +111,7 @@ impl HandlerProcess {
     pub(super) fn start(options: Options) -> Result<Self, Failure> {
         let fault = |error| Failure::Other(format!("cannot start the handler: {error}"));
         let (stop, (started, outcome)) = (CancellationToken::new(), mpsc::channel());
-        let runner = Runner { options, stop: stop.clone(), started: Some(started) };
+        let runner = Runner { options, stop: stop.clone(), started: Some(started), hangs: 0 };
         let thread = std::thread::Builder::new().name("botmesh-handler".to_owned());
         let thread = thread.spawn(move || runner.run_blocking()).map_err(fault)?;
         let process = Self { stop, thread: Some(thread) };
@@ -175,6 +179,7 @@ struct Runner {
     stop: CancellationToken,
     /// Receives the outcome of the first start, and is `None` afterwards.
     started: Option<mpsc::Sender<Result<(), Failure>>>,
+    hangs: u32,
 }
 
 impl Runner {
@@ -188,7 +193,7 @@ impl Runner {
     }
 
     async fn run(&mut self) {
-        let mut backoff = BACKOFF_MIN;
+        let (mut backoff, mut exits) = (BACKOFF_MIN, 0_u32);
         loop {
             let began = Instant::now();
             let Err(failure) = self.run_once().await else { return };
@@ -196,12 +201,15 @@ impl Runner {
                 return self.report_start(Err(failure));
             }
             let Options { mode, restart, .. } = self.options;
+            self.options.http.report_exit(failure.to_string());
             if !restart {
                 return mode.warn(&format!("{failure}; it stays down (--no-restart)"));
             }
             if began.elapsed() >= STABLE_AFTER {
-                backoff = BACKOFF_MIN;
+                (backoff, exits) = (BACKOFF_MIN, 0);
             }
+            exits = exits.saturating_add(1);
+            self.options.http.set_crash_looping(exits >= LOOP_EXITS);
             let pause = humantime::format_duration(backoff);
             mode.warn(&format!("{failure}; restarting it in {pause}"));
             if timeout(backoff, self.stop.cancelled()).await.is_ok() {
@@ -229,7 +237,7 @@ impl Runner {
         let mut output = std::pin::pin!(maybe_done(output));
         let ended = tokio::select! {
             status = child.wait() => Err(self.exited(status)),
-            failure = self.watch_start() => Err(failure),
+            failure = self.watch() => Err(failure),
             (never, ()) = join(std::future::pending::<Infallible>(), output.as_mut()) => match never {},
             () = stop.cancelled() => {
                 group.signal(Signal::TERM);
@@ -274,8 +282,8 @@ impl Runner {
         Ok((group, child))
     }
 
-    /// Reports when the command listens. Returns only if its first start times out.
-    async fn watch_start(&mut self) -> Failure {
+    /// Reports when the command listens. Returns if its first start times out, or if it hangs.
+    async fn watch(&mut self) -> Failure {
         let (address, began) = (self.options.address.clone(), Instant::now());
         let hint = format!("it must serve HTTP on {address}, the port in its PORT variable");
         let mut is_hinted = false;
@@ -294,7 +302,27 @@ impl Runner {
         }
         self.options.has_listened.cancel();
         self.report_start(Ok(()));
-        std::future::pending().await
+        self.watch_for_hang().await;
+        self.hangs += 1;
+        Failure::Other("the handler stopped responding and was killed".to_owned())
+    }
+
+    async fn watch_for_hang(&self) {
+        let Options { http, mode, restart, .. } = &self.options;
+        // Under `up`, only the nodes know which turn may block for longer, so the limit grows with each hang.
+        let is_up = *mode == Mode::Up;
+        let _allowance =
+            is_up.then(|| http.allow_silence(HUNG_AFTER * 2_u32.pow(self.hangs.min(2))));
+        let stable = async {
+            sleep(STABLE_AFTER).await;
+            http.set_crash_looping(false);
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = http.hung(), if *restart => {}
+            () = http.watch(), if is_up && *restart => {}
+            () = stable => {}
+        }
     }
 
     fn exited(&self, status: io::Result<ExitStatus>) -> Failure {

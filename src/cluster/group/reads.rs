@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Group, Topic, Unavailable, look};
 use crate::clock::BootInstant;
+use crate::machine::dead_letters::DeadLetterQuery;
 use crate::machine::paged::Fetch;
 use crate::machine::{
     DeadLetter, Grant, Holder, Interruptions, JournalRecord, Machine, OutboxEntry, QueueKey, Row,
@@ -168,7 +169,7 @@ pub enum Query {
     },
     /// Which session sends a chat's outbox.
     OutboxOwner(Prefix, String),
-    /// Messages given up.
+    /// The newest dead letters, up to the number that a cluster retained before protocol version 12.
     DeadLetters(Prefix),
     /// A scheduled task.
     Task(Prefix, String),
@@ -196,6 +197,10 @@ pub enum Query {
         /// How many at most.
         limit: usize,
     },
+    /// The conditions of a session's peers. Requires protocol version 12.
+    Conditions(Incarnation),
+    /// A page of dead letters. Requires protocol version 12.
+    DeadLetterPage(Prefix, DeadLetterQuery),
 }
 
 /// A type that is the result of some kind of [`Query`].
@@ -245,6 +250,8 @@ results! {
     Unsent(Option<UnsentReplies>),
     /// Of [`Query::Waiting`].
     Waiting(Vec<(TicketId, JournalRecord)>),
+    /// Of [`Query::Conditions`].
+    Conditions(Vec<(Incarnation, String)>),
 }
 
 impl Query {
@@ -275,7 +282,16 @@ impl Query {
             Self::Waiting { queue, after, limit } => {
                 QueryResult::Waiting(machine.waiting(queue, *after, *limit))
             }
-            Self::DeadLetters(prefix) => QueryResult::DeadLetters(machine.dead_letters(prefix)),
+            Self::DeadLetters(prefix) => {
+                let limit = machine.limits().dead_letters_max as usize;
+                return machine
+                    .fetch_newest_dead_letters(prefix, limit, true)
+                    .map(QueryResult::DeadLetters);
+            }
+            Self::DeadLetterPage(prefix, query) => {
+                return machine.fetch_dead_letters(prefix, query).map(QueryResult::DeadLetters);
+            }
+            Self::Conditions(session) => QueryResult::Conditions(machine.peer_conditions(*session)),
             Self::Task(prefix, id) => QueryResult::Task(machine.task(prefix, id)),
             Self::WaitsIn(prefix, ticket) => {
                 QueryResult::WaitsIn(SessionReads::waits_in(machine, prefix, *ticket))
@@ -295,9 +311,11 @@ impl Query {
             Self::Waiting { queue, .. } => Some(Topic::Queue(queue.clone())),
             // A queue's topic is raised by grants, not when the last ticket ends.
             Self::Holder(_)
+            | Self::Conditions(_)
             | Self::Rows { .. }
             | Self::OutboxOwner(..)
             | Self::DeadLetters(_)
+            | Self::DeadLetterPage(..)
             | Self::Unsent { .. } => None,
         }
     }

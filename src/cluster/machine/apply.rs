@@ -185,6 +185,12 @@ impl Machine {
             Command::TakeOver { session, wait_ms, silent, .. } => {
                 self.take_over(*session, *wait_ms, silent, effects)
             }
+            Command::SetCondition { session, seq, condition } => {
+                self.set_condition(*session, *seq, condition)
+            }
+            Command::TransferOutbox { prefix, chat, session, to, in_doubt } => {
+                self.transfer_outbox((prefix, chat), *session, *to, *in_doubt, effects)
+            }
             Command::Rekey { prefix, from, to, users, keep_new } => {
                 self.rekey(prefix, (from, to), users, *keep_new, effects)
             }

@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //! * A ticket of such a channel that is not granted belongs to the leader, or to nobody while there is none.
-//! * So does an outbox with something unsent.
+//! * So does an outbox with something unsent, unless a leader that is stepping down has left it to the next one.
 //! * A granted turn is not moved: it ends where it runs, and goes to the owner if it comes back.
 
 use std::sync::Arc;

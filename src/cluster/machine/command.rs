@@ -8,6 +8,7 @@
 
 use serde::{Deserialize, Serialize};
 
+pub use super::payloads::{Admit, Heir, Outgoing};
 use super::records::Limits;
 pub use crate::types::Table;
 use crate::types::{Fence, Incarnation, NodeId, Prefix, ProcessToken, Revision, TicketId};
@@ -242,40 +243,6 @@ pub enum Op {
         #[serde(with = "serde_bytes")]
         body: Option<Vec<u8>>,
     },
-}
-
-/// A reply to add to a chat's outbox.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Outgoing {
-    /// The reply's stable id. Replaying a step produces the same id.
-    pub id: String,
-    /// The id of the message that caused this reply.
-    pub in_reply_to: String,
-    /// The reply's content, as JSON in the provider's format.
-    #[serde(with = "serde_bytes")]
-    pub body: Vec<u8>,
-    /// The reply's sequence number among those with the same fencing token.
-    pub turn_seq: u64,
-    /// Whether a provider must send the reply. If `true`, the outbox retains it until it is marked
-    /// as sent. If `false`, it is only listed, as for the web chat or a webhook without a reply
-    /// URL.
-    pub deliver: bool,
-    /// How many of this chat's entries remain listed after they are sent.
-    pub keep: u32,
-}
-
-/// An incoming message to add to the journal.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Admit {
-    /// The platform's id for the message. Messages are deduplicated by `channel` and `id`.
-    pub id: String,
-    /// The id of the provider that received the message.
-    pub channel: String,
-    /// The chat key in canonical form.
-    pub chat: String,
-    /// The message, encoded as JSON.
-    #[serde(with = "serde_bytes")]
-    pub body: Vec<u8>,
 }
 
 /// Who the caller's `Idempotency-Key` belongs to (guarantee K6).
@@ -583,5 +550,28 @@ pub enum Command {
         wait_ms: u64,
         /// Other unresponsive replicas, which inherit nothing.
         silent: Vec<Incarnation>,
+    },
+    /// Publishes a replica's health to its peers → `Done`, `Stale`, `Full` or `SessionExpired`.
+    SetCondition {
+        /// The session.
+        session: Incarnation,
+        /// Must be higher than that of the session's previous condition.
+        seq: u64,
+        /// The condition, as JSON.
+        condition: String,
+    },
+    /// Gives a chat's unsent replies to another sender → `Done`, `NotYours`, `SessionExpired`, or `Stale` for an
+    /// invalid heir.
+    TransferOutbox {
+        /// The bot.
+        prefix: Prefix,
+        /// The chat.
+        chat: String,
+        /// The owner, which must have no send in flight.
+        session: Incarnation,
+        /// The new sender.
+        to: Heir,
+        /// Whether the platform may have received the first unsent reply.
+        in_doubt: bool,
     },
 }

@@ -16,6 +16,7 @@ impl Machine {
         self.check_processes();
         self.check_programs();
         self.check_takeovers();
+        self.check_conditions();
         self.check_endings();
         self.check_queues();
         self.check_journal();
@@ -169,7 +170,7 @@ impl Machine {
             let ticket = self.live_ticket(*key);
             assert_eq!(ticket.queue.kind, QueueKind::Turn, "a message must be in a turn queue");
             assert_eq!(ticket.queue.name, record.chat, "a message must be in its own chat's queue");
-            assert!(!self.tables.dead.contains(key), "a queued message must not be a dead letter");
+            assert!(self.dead_record(*key).is_none(), "a queued message must not be a dead letter");
         }
     }
 

@@ -16,7 +16,7 @@
 //! * The agreed level never falls.
 
 use super::command::{Batch, Command, Op, SessionKind};
-use super::levels::{LEVEL_11, LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, LEVEL_LOWEST};
+use super::levels::{LEVEL_11, LEVEL_12, LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, LEVEL_LOWEST};
 use super::reply::Reply;
 use super::state::Machine;
 
@@ -55,6 +55,7 @@ impl Command {
             Self::RaiseLevel { level } => (*level).max(2),
             Self::SetLimits { .. } => 3,
             Self::SetTakeover { .. } | Self::TakeOver { .. } => LEVEL_11,
+            Self::SetCondition { .. } | Self::TransferOutbox { .. } => LEVEL_12,
         }
     }
 }
@@ -97,6 +98,7 @@ impl Machine {
         }
         if level > self.level() {
             self.tables.levels.insert((), level);
+            self.move_dead_to_disk();
             self.index.archive_backlog = self.tables.archive_backlog().collect();
         }
         Reply::Done
@@ -117,10 +119,10 @@ mod tests {
     /// A new table needs a higher level, as a new command does: an older program refuses its records.
     #[test]
     fn m5_every_table_is_counted_in_the_level() {
-        let known: Vec<u8> = (1..=19).chain(21..=31).collect();
+        let known: Vec<u8> = (1..=19).chain(21..=34).collect();
         assert_eq!(
             (Tables::TAGS, LEVEL),
-            (&known[..], 11),
+            (&known[..], 12),
             "list it under its level, and raise that"
         );
     }

@@ -18,7 +18,8 @@ pub const LEVEL_LOWEST: u32 = 1;
 /// | 9 | sent replies and their ids are archived; a restore sets a floor for all counters; tables 26 to 28 |
 /// | 10 | `SessionKind::DeclaredReplica`, `DeclareProgram`, `FireDeadlines`; `Rekey` moves deadlines; the rules in `calls`; tables 29 and 30 |
 /// | 11 | `SetTakeover`, `TakeOver`, `Op::Amend`; table 31; gathered messages, stops and structured history in a bot's rows and journal |
-pub const LEVEL: u32 = 11;
+/// | 12 | `SetCondition`, `TransferOutbox`; table 32 |
+pub const LEVEL: u32 = 12;
 
 /// From this level on, a session that has much ends in slices.
 pub(crate) const LEVEL_SLICES: u32 = 4;
@@ -53,3 +54,6 @@ pub const LEVEL_DURABLE_STEPS: u32 = 10;
 
 /// The version behind `Feature::Version11`.
 pub const LEVEL_11: u32 = 11;
+
+/// The version behind `Feature::Version12`.
+pub const LEVEL_12: u32 = 12;

@@ -17,6 +17,7 @@
 //! | `channel_owners` | channels that belong to whoever leads them |
 //! | `rows`, `commit`, `journal`, `outbox`, `tasks`, `keyed` | what is written, and under whose authority |
 //! | `deadline_rows`, `chat_deadlines` | deadlines of chats, which become messages |
+//! | `dead_letters` | messages that failed their last attempt |
 //! | `calls` | what dead letters, expired checkpoints and restores do to recorded calls |
 //! | `dedupe`, `arrivals` | message ids seen, and in which order |
 //! | `takeovers` | sessions that end when their permit has ended |
@@ -34,6 +35,7 @@
 //! | `paged`, `facts` | tables whose bodies leave memory, and what stays of their records |
 //! | `stored`, `encoding`, `digest` | how it is written down |
 //! | `level`, `levels` | which programs understand what |
+//! | `conditions` | the health that bots publish, and transfers of outboxes |
 //! | `programs` | the protocol version of each namespace's replicas |
 //! | `invariants` | what must hold after every apply |
 
@@ -46,6 +48,8 @@ pub(crate) mod channel_owners;
 pub mod chat_deadlines;
 pub mod command;
 pub(crate) mod commit;
+pub(crate) mod conditions;
+pub mod dead_letters;
 pub mod deadline_rows;
 pub(crate) mod dedupe;
 pub(crate) mod digest;
@@ -67,6 +71,7 @@ pub(crate) mod line;
 pub(crate) mod locks;
 pub(crate) mod outbox;
 pub mod paged;
+pub(crate) mod payloads;
 pub(crate) mod prefetch;
 pub(crate) mod processes;
 pub(crate) mod programs;
@@ -93,11 +98,11 @@ pub(crate) mod views;
 pub mod waiting;
 
 pub use command::{
-    Admit, Authority, Batch, ClientId, Command, Expect, IdempotencyKey, Op, Outgoing, Program,
-    QueueKey, QueueKind, RowKey, SessionKind, Table,
+    Admit, Authority, Batch, ClientId, Command, Expect, Heir, IdempotencyKey, Op, Outgoing,
+    Program, QueueKey, QueueKind, RowKey, SessionKind, Table,
 };
 pub use levels::{LEVEL, LEVEL_LOWEST};
-pub use levels::{LEVEL_11, LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, LEVEL_REASSIGN};
+pub use levels::{LEVEL_11, LEVEL_12, LEVEL_DOUBTS, LEVEL_DURABLE_STEPS, LEVEL_REASSIGN};
 pub use records::{
     DeadLetter, JournalRecord, Limits, LoadError, OutboxEntry, Row, SessionView, TaskView,
     TicketState, UnsentReplies,

@@ -280,6 +280,7 @@ impl Machine {
         self.forget_process_of(session);
         self.tables.programs.remove(&session);
         self.tables.takeovers.remove(&session);
+        self.tables.conditions.remove(&session);
         let mut held = self.index.holdings.remove(&session).unwrap_or_default();
         self.free_claims(&record.prefix, std::mem::take(&mut held.claims), effects);
         held

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::command::{IdempotencyKey, Program, QueueKey, SessionKind};
+use super::dead_letters::{Envelope, Evictions};
 use super::digest::Digest;
 use super::encoding::decode;
 use super::facts::{ChatName, EntryFacts, Outbox, PrefixId, RowFacts, SeenMessage};
@@ -396,6 +397,12 @@ tables! {
     30 namespace_levels: Table<PrefixId, u32>, 1;
     /// The takeover wait of each live replica that has recorded one.
     31 takeovers: SortedTable<Incarnation, TakeoverWait>, 1;
+    /// The condition of each live replica that has published one, with its number.
+    32 conditions: Table<Incarnation, (u64, String)>, 1;
+    /// Dead letters, from protocol version 12.
+    33 dead_on_disk: PagedTable<Envelope>;
+    /// The evicted dead letters of each namespace that has any.
+    34 evictions: Table<PrefixId, Evictions>, 1;
 }
 
 impl Tables {
@@ -431,7 +438,10 @@ macro_rules! paged {
     };
 }
 
-paged!(8 rows, 10 seen, 11 outboxes, 12 entries, 13 sent_ids, 26 archived_ids, 27 archived_replies);
+paged!(8 rows, 10 seen, 11 outboxes, 12 entries, 13 sent_ids, 26 archived_ids, 27 archived_replies, 33 dead_on_disk);
+
+/// Paged tables from this tag on are unknown to some older programs.
+pub(crate) const FIRST_LATER_PAGED: u8 = 26;
 
 /// Takes the key and the value of a record.
 pub(crate) type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<()> + 'a;

@@ -180,7 +180,8 @@ fn ha2_nodes_that_crash_during_an_outage_make_no_dead_letter() {
     cluster.run(|sim| async move {
         let ann = sim.user("x", "ann");
         ann.says("hi").await;
-        for host in (0..3).cycle().take(15) {
+        // The message moves to a host that has just restarted, so each host crashes twice in a row.
+        for host in [0, 0, 1, 1, 2, 2].into_iter().cycle().take(15) {
             sim.sleep(SECOND).await;
             sim.crash(host).await;
             sim.sleep(SECOND / 2).await;

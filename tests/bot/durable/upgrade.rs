@@ -185,7 +185,10 @@ async fn du1_du2_a_bot_of_version_10_delays_version_11_and_is_rejected_afterward
     store.group().execute(Command::CloseSession { session }, deadline).await.unwrap();
     until("protocol version 11", || store.supports(Feature::Version11)).await;
     let rejected = open_undeclared(&store, old).await.unwrap_err().to_string();
-    assert!(rejected.contains("protocol version 11"), "{rejected}");
+    assert!(
+        rejected.contains(&format!("protocol version {}", botmesh::machine::LEVEL)),
+        "{rejected}"
+    );
 }
 
 #[test]

@@ -30,6 +30,10 @@ impl StepClock {
 #[derive(Default)]
 pub(super) struct RunState {
     pub(super) attempt: u32,
+    /// The handler's count of hangs when the turn began.
+    pub(super) earlier_hangs: u64,
+    /// Set if the handler was blocked when the step timeout expired.
+    pub(super) was_blocked: OnceLock<()>,
     /// The step timeout of the running route or flow, if it has one.
     pub(super) step_timeout: Mutex<Option<Duration>>,
     /// The recorded call that was running when the step timeout expired.
@@ -39,8 +43,8 @@ pub(super) struct RunState {
 }
 
 impl RunState {
-    pub(super) fn new(attempt: u32) -> Self {
-        Self { attempt, ..Self::default() }
+    pub(super) fn new(attempt: u32, earlier_hangs: u64) -> Self {
+        Self { attempt, earlier_hangs, ..Self::default() }
     }
 }
 

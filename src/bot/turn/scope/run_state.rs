@@ -75,6 +75,26 @@ impl Scope {
         *self.run.step_timeout.lock() = timeout;
     }
 
+    /// Returns `true` if the HTTP handler has hung during this turn.
+    pub(crate) fn has_hung(&self) -> bool {
+        self.run.was_blocked.get().is_some()
+            || self.services.health.hangs() > self.run.earlier_hangs
+    }
+
+    pub(crate) fn set_hung(&self) {
+        self.run.was_blocked.get_or_init(|| ());
+    }
+
+    /// Returns `true` if an operator has canceled the message.
+    pub(crate) fn is_canceled(&self) -> bool {
+        self.journaled().is_some_and(|ticket| self.services.health.is_canceled(ticket))
+    }
+
+    /// Returns `true` if the running code has to be dropped before its timeout.
+    pub(crate) fn is_aborted(&self) -> bool {
+        self.has_hung() || self.is_canceled()
+    }
+
     /// Remembers the running call for [`Scope::report_timeout`]. Call this before dropping the run, which ends the call.
     pub(crate) fn note_timeout(&self) {
         if let Some(name) = self.services.running_calls.oldest_of(self.chat()) {
@@ -85,7 +105,7 @@ impl Scope {
     /// Reports a run that was aborted by its time limit, and ignores all other reasons.
     pub(crate) fn report_timeout(&self, reason: LostReason, place: String) {
         // A step that blocked its thread has lost its turn, and is reported as `Blocked`.
-        if reason != LostReason::Settled || self.check().is_err() {
+        if reason != LostReason::Settled || self.check().is_err() || self.is_aborted() {
             return;
         }
         let is_default = self.run.step_timeout.lock().is_none();

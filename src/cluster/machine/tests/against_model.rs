@@ -231,6 +231,13 @@ fn writes(model: &Model) -> BoxedStrategy<Command> {
         5 => admissions.prop_map(|(session, messages)| {
             Command::Admit { prefix: p(), session, messages, cursor: None }
         }),
+        1 => (sessions(model), 0..3_u64).prop_map(|(session, seq)| {
+            Command::SetCondition { session, seq, condition: String::new() }
+        }),
+        2 => (marks.clone(), sessions(model)).prop_map(|((chat, up_to, session), to)| {
+            let (to, in_doubt) = (crate::machine::Heir::Replica(to), up_to % 2 == 0);
+            Command::TransferOutbox { prefix: p(), chat: chat.into(), session, to, in_doubt }
+        }),
         4 => marks.prop_map(|(chat, up_to, session)| {
             Command::MarkSent { prefix: p(), chat: chat.into(), up_to, session }
         }),

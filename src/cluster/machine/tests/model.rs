@@ -233,6 +233,7 @@ impl Model {
             Command::DeclareProgram { session, program } => self.declare(*session, *program),
             Command::FireDeadlines => self.fire(),
             Command::SetTakeover { .. } | Command::TakeOver { .. } => self.takeover(command),
+            Command::SetCondition { .. } | Command::TransferOutbox { .. } => self.health(command),
             Command::Rekey { from, to, keep_new, .. } => self.rekey(from, to, *keep_new),
         }
     }

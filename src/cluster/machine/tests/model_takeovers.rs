@@ -1,18 +1,42 @@
-//! Takeovers in the reference model.
+//! Takeovers, conditions and transfers in the reference model.
 
 use super::model::Model;
-use crate::machine::{Command, Reply, SessionKind};
+use crate::machine::{Command, Heir, Reply, SessionKind};
 
 /// What the model knows about a session's takeover.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Takeover {
     seq: Option<u64>,
     wait_ms: u64,
+    condition_seq: Option<u64>,
     /// Set while another session is taken over, if this one must inherit nothing.
     pub(crate) is_silent: bool,
 }
 
 impl Model {
+    pub(crate) fn health(&mut self, command: &Command) -> Reply {
+        let is_replica = |id| self.life(id).is_some_and(|life| life.kind == SessionKind::Replica);
+        match *command {
+            Command::SetCondition { session, seq, .. } if is_replica(session) => {
+                let last = &mut self.life_mut(session).takeover.condition_seq;
+                let is_new = *last < Some(seq);
+                *last = Some(seq).max(*last);
+                if is_new { Reply::Done } else { Reply::Stale }
+            }
+            Command::TransferOutbox { ref chat, session, to, .. } if is_replica(session) => {
+                match (self.senders.iter().position(|one| *one == (chat.clone(), session)), to) {
+                    (None, _) => Reply::NotYours,
+                    (Some(at), Heir::Replica(to)) if is_replica(to) => {
+                        self.senders[at].1 = to;
+                        Reply::Done
+                    }
+                    _ => Reply::Stale,
+                }
+            }
+            _ => Reply::SessionExpired,
+        }
+    }
+
     pub(crate) fn takeover(&mut self, command: &Command) -> Reply {
         match command {
             Command::SetTakeover { session, seq, wait_ms } => match self.life(*session) {

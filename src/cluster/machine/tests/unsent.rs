@@ -2,8 +2,8 @@
 
 use super::kit::{Kit, p, queue, send};
 use crate::machine::levels::{LEVEL, LEVEL_DOUBTS};
-use crate::machine::{Authority, Command, Machine, Op, QueueKind, Reply};
-use crate::types::Incarnation;
+use crate::machine::{Authority, Command, Heir, Machine, Op, QueueKind, Reply};
+use crate::types::{Fence, Incarnation};
 
 fn at_level(level: u32) -> Kit {
     let mut kit = Kit::new();
@@ -162,4 +162,59 @@ fn m5_golden_bytes_of_doubts() {
     assert_eq!((key[0], &key[2..], stored(&kit).1), (25, &b"\x01c"[..], vec![0]));
     dies(&mut kit, a);
     assert_eq!(stored(&kit), (key, vec![1, 1, 1]));
+}
+
+fn transfer(chat: &str, session: Incarnation, to: Heir, in_doubt: bool) -> Command {
+    Command::TransferOutbox { prefix: p(), chat: chat.into(), session, to, in_doubt }
+}
+
+#[test]
+fn sn4_a_transfer_adds_a_doubt_only_on_request() {
+    let mut kit = at_level(LEVEL);
+    let a = kit.replica("a");
+    say(&mut kit, "x:1", &["r1", "r2"]);
+    let b = kit.replica("b");
+    for (from, to, in_doubt, left) in
+        [(a, b, false, "r1 r2"), (b, a, true, "r1? r2"), (a, b, false, "r1? r2")]
+    {
+        let command = transfer("x:1", from, Heir::Replica(to), in_doubt);
+        assert_eq!(kit.run_all(vec![command; 2]), [Reply::Done, Reply::NotYours]);
+        assert_eq!(unsent(&kit, "x:1", to).unwrap(), left);
+    }
+}
+
+#[test]
+fn sn4_a_leader_leaves_replies_to_its_successor_without_a_doubt() {
+    let mut kit = at_level(LEVEL);
+    let lead = queue(QueueKind::Lead, "provider:y");
+    let home = Op::Home { prefix: p(), channel: "y".into(), lead: Some(lead.name.clone()) };
+    kit.commit(Authority::Nobody, vec![home]);
+    let (a, b) = (kit.replica("a"), kit.replica("b"));
+    for session in [a, b] {
+        kit.run(Command::TakeTicket { session, queue: lead.clone(), if_free: false });
+    }
+    say(&mut kit, "y:1", &["r1"]);
+    let fence = kit.machine.holder(&lead).unwrap().fence.unwrap();
+    for heir in [Heir::Replica(b), Heir::NextLeader(Fence(fence.0 - 1))] {
+        assert_eq!(kit.run(transfer("y:1", a, heir, false)), Reply::Stale);
+    }
+    assert_eq!(kit.run(transfer("y:1", a, Heir::NextLeader(fence), false)), Reply::Done);
+    kit.run(Command::ReleaseQueue { queue: lead, session: a });
+    assert_eq!(unsent(&kit, "y:1", b).unwrap(), "r1");
+}
+
+#[test]
+fn the_encoding_of_conditions_and_transfers_is_stable() {
+    use crate::machine::encoding::encode;
+    let mut kit = at_level(LEVEL);
+    let (a, b) = (kit.replica("a"), kit.replica("b"));
+    let set = Command::SetCondition { session: a, seq: 2, condition: "c".into() };
+    assert_eq!(encode(&set), [31, 1, 2, 1, b'c']);
+    let moved = transfer("x", a, Heir::Replica(b), true);
+    assert_eq!(encode(&moved), [&[32][..], &encode(&p()), &[1, b'x', 1, 0, 2, 1]].concat());
+    assert_eq!([set.level(), moved.level()], [12; 2]);
+    kit.run(set);
+    let records: Vec<_> = kit.machine.freeze().records().filter(|(key, _)| key[0] == 32).collect();
+    assert_eq!(records, [(vec![32, 1], vec![2, 1, b'c'])]);
+    assert_eq!(kit.machine.peer_conditions(b), [(a, "c".to_owned())]);
 }

@@ -40,6 +40,8 @@ pub(crate) fn lane_of(command: &Command) -> u16 {
         | Command::ReleaseQueue { session, .. }
         | Command::Admit { session, .. }
         | Command::MarkSent { session, .. }
+        | Command::SetCondition { session, .. }
+        | Command::TransferOutbox { session, .. }
         | Command::Commit { by: Authority::Holder { session: Some(session), .. }, .. } => {
             session.hash(&mut hasher);
         }
