@@ -105,6 +105,24 @@ impl ConversationNotices {
         };
         Self { held, canceled, busy }
     }
+
+    /// Returns the notice for an ended conversation that may already have had an effect.
+    pub(crate) fn ended(lang: Option<&str>) -> &'static str {
+        let language = lang.and_then(|tag| tag.split(['-', '_']).next()).unwrap_or_default();
+        match &*language.to_ascii_lowercase() {
+            "de" => "Wir mussten das Gespräch beenden. Frag uns, bevor du es erneut versuchst.",
+            "es" => "Tuvimos que cerrar la conversación. Consúltanos antes de reintentarlo.",
+            "fr" => "Nous avons dû clore la conversation. Contactez-nous avant de réessayer.",
+            "it" => "Abbiamo dovuto chiudere la conversazione. Contattaci prima di riprovare.",
+            "nl" => "We moesten dit gesprek stoppen. Neem contact op voor je het weer probeert.",
+            "pl" => "Musieliśmy zakończyć rozmowę. Skontaktuj się z nami przed kolejną próbą.",
+            "pt" => "Tivemos de encerrar a conversa. Fale conosco antes de tentar de novo.",
+            "ru" => "Нам пришлось завершить диалог. Свяжитесь с нами, прежде чем повторять.",
+            "tr" => "Görüşmeyi bitirmek zorunda kaldık. Tekrar denemeden önce bize ulaşın.",
+            "uk" => "Нам довелося завершити розмову. Зверніться до нас, перш ніж повторювати.",
+            _ => "We had to end this conversation. Please contact us before you try again.",
+        }
+    }
 }
 
 impl AnswerOptions {

@@ -67,7 +67,7 @@ impl Host<'_> {
     where
         F: FnOnce(Call) -> Fut + Send + 'c,
         Fut: Future<Output = Result<St>> + Send + 'c,
-        St: Stream<Item = Result<String, String>> + Send + 'c,
+        St: Stream<Item = Result<String>> + Send + 'c,
     {
         either!(self, context => context.stream(name, open))
     }

@@ -16,6 +16,7 @@ from ._json import Duration, check, check_stored, milliseconds, present
 from ._message import File, Message, PastMessage, message_from, past_message_from
 from ._operations import Operations
 from ._recorded import Streamed
+from ._typed import about_json
 from .errors import BotmeshError
 
 T = TypeVar("T")
@@ -209,7 +210,7 @@ class Context:
         replay finds their classes, and those of exceptions, by name. `returns` and `errors` supply
         the classes that have moved or are defined inside a function.
         """
-        begin = present(name=name, about=check(about, "about"))
+        begin = present(name=name, about=about_json(about))
         declared = self._declared.plus(errors, definite)
         return await _recorded.Once(self._operations, call, begin, declared, returns).run()
 
@@ -261,7 +262,7 @@ class Context:
         returns: object = None,
     ) -> Any:
         """Works like `once`, but returns `default` instead of repeating an unfinished call."""
-        begin = present(name=name, about=check(about, "about"), at_most_once=True)
+        begin = present(name=name, about=about_json(about), at_most_once=True)
         declared = self._declared.plus(errors, definite)
         return await _recorded.Once(self._operations, call, begin, declared, returns, default).run()
 
@@ -273,6 +274,7 @@ class Context:
         data: Callable[[], Any] | None = None,
         plain: bool = False,
         about: Any = None,
+        errors: ErrorTypes = (),
         idle_timeout: Duration | None = None,
         timeout: Duration | None = None,
     ) -> Streamed:
@@ -284,11 +286,12 @@ class Context:
         begin = present(
             name=name,
             plain=plain,
-            about=check(about, "about"),
+            about=about_json(about),
             idle_timeout_ms=milliseconds(idle_timeout),
             timeout_ms=milliseconds(timeout),
         )
-        return await _recorded.stream(self._operations, source, data, begin)
+        declared = self._declared.plus(errors, ())
+        return await _recorded.stream(self._operations, source, data, begin, declared)
 
     async def is_stopped(self) -> bool:
         """Returns whether the user has stopped this turn."""

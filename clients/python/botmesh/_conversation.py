@@ -13,12 +13,13 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 from ._content import Sendable, content_json
 from ._context import Context
 from ._exceptions import Declared, leaves
-from ._json import Duration, check, encode, milliseconds, present
+from ._json import Duration, encode, milliseconds, present
 from ._message import Contact, File, Location, message_from
 from ._operations import Operations
 from ._questions import AskOptions, Names, Signal, asks, must_be_awaited
 from ._recorded import Once
 from ._tasks import is_in_group_with
+from ._typed import about_json
 from .errors import ConversationEnded, InvalidAnswerError, NoAnswerError
 
 if TYPE_CHECKING:
@@ -211,9 +212,16 @@ class Conversation(Context):
             fields["choices"] = choices
         if options:
             fields.update(_fields(options))
+        operations = self._operations
+        if operations.minor:
+            fields["cleanup"] = True
         # Each iteration needs another answer from the user.
         while True:
-            got = await self._wait("ask", fields)
+            # Most questions of a run are replayed, and have no other task to take turns with.
+            is_alone = not (operations.tasks or operations.ended)
+            got = (is_alone and operations.transcript.answer(fields)) or await self._wait(
+                "ask", fields
+            )
             if got["status"] == "received":
                 return cast(T, Signal(got["name"], got.get("value")))
             if got["status"] != "answered":
@@ -267,7 +275,7 @@ def _fields(options: dict[str, Any]) -> dict[str, Any]:
         timeout_ms=milliseconds(options.get("timeout")),
         otherwise=options.get("otherwise"),
         id=options.get("id"),
-        about=check(options.get("about"), "about"),
+        about=about_json(options.get("about")),
         formerly=_listed(options.get("formerly")),
         or_signals=_listed(options.get("or_signal")),
     )

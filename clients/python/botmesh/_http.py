@@ -10,8 +10,8 @@ import ssl
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-# Connections that are kept for the next request, for each node.
-IDLE_MAX = 32
+# Connections that are kept for the next request, for each node. Each concurrent turn needs one.
+IDLE_MAX = 256
 
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -54,7 +54,8 @@ class Node:
         # Chats are named in headers too, in UTF-8.
         request = "\r\n".join(lines).encode() + body
         try:
-            return await asyncio.wait_for(self._exchange(request), timeout)
+            exchange = self._exchange(request)
+            return await (exchange if timeout is None else asyncio.wait_for(exchange, timeout))
         except (asyncio.TimeoutError, TimeoutError):
             limit = "" if timeout is None else f" within {timeout:.1f} s"
             raise Broken(f"{self.url} did not respond{limit}") from None

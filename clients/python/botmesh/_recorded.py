@@ -7,7 +7,7 @@ import inspect
 import json
 from collections.abc import AsyncIterable, Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from time import monotonic
 from typing import Any, NoReturn
 
@@ -46,6 +46,7 @@ class Once:
     returns: Any = None
     unknown: Any = None
     has_effect: bool = True
+    lane: _tasks.Lane | None = field(default_factory=_tasks.lane.get)
 
     async def run(self) -> Any:
         """Returns the recorded result, or makes the call and records its result."""
@@ -56,19 +57,22 @@ class Once:
             raise
 
     async def _run(self, known_failures: int) -> Any:
-        operations, lane, started, deferrals = self.operations, _tasks.lane.get(), monotonic(), 0
+        operations, lane, started, deferrals = self.operations, self.lane, monotonic(), 0
         if operations.minor and lane:
             self.begin["lane"] = lane.name
         canceled = None
         while True:
             may_defer = bool(operations.minor and operations.tasks and deferrals < DEFERRALS_MAX)
             async with operations.recorded_call(has_effect=self.has_effect) as call:
+                if operations.minor and lane and (siblings := lane.siblings(self.begin["name"])):
+                    self.begin["siblings"] = siblings
                 call.canceled = call.canceled or canceled
                 if operations.minor and 0 < known_failures == operations.failures:
                     self.begin["after_failure"] = True
                 try:
                     begun = await operations.send("once_begin", **self.begin, may_defer=may_defer)
                 except OperationError as failure:
+                    self._note_failure()
                     replayed = await self._replay_failure(failure, call)
                     raise replayed from replayed.__cause__
                 if begun["status"] == "run":
@@ -118,7 +122,12 @@ class Once:
             await self._end_with(message, error_data={}, exact=True, effect="complete")
         raise UnstorableResult(message) from error
 
+    def _note_failure(self) -> None:
+        if self.lane:
+            self.lane.failed.append((self.begin["name"], tuple(self.lane.ancestry)))
+
     async def _end_with(self, message: str, **fields: Any) -> None:
+        self._note_failure()
         supported = fields if self.operations.minor else {}
         await self.operations.send("once_end", error=message, **supported)
 
@@ -145,31 +154,50 @@ def _restore(operations: Operations, begin: dict[str, Any], data: Any, returns: 
         operations.fail(Mismatch(f"cannot read the recorded call {begin['name']!r}: {error}"))
 
 
+class _Stream(Once):
+    """A call whose function returns the fields of `stream_end`."""
+
+    async def answer(self) -> Any:
+        """Returns the node's record of the answer."""
+        started = monotonic()
+        async with self.operations.recorded_call() as call:
+            try:
+                begun = await self.operations.send("stream_begin", **self.begin)
+            except OperationError as failure:
+                replayed = await self._replay_failure(failure, call)
+                raise replayed from replayed.__cause__
+            if begun["status"] != "run":
+                return begun
+            end = await self._perform(begun["key"], call, started)
+            return await self.operations.send("stream_end", **end)
+
+    async def _end_with(self, message: str, **fields: Any) -> None:
+        fields.pop("effect", None)
+        supported = fields if self.operations.minor else {}
+        # This fails if the node has already ended the stream. The first error matters.
+        with suppress(OperationError):
+            await self.operations.send("stream_end", error=message, **supported)
+
+
 async def stream(
     operations: Operations,
     source: Callable[[str], AsyncIterable[str]],
     data: Callable[[], Any] | None,
     begin: dict[str, Any],
+    declared: Declared,
 ) -> Streamed:
     """Returns the recorded answer, or streams the source and records the answer."""
-    async with operations.recorded_call() as call:
-        result = await operations.send("stream_begin", **begin)
-        if result["status"] == "run":
-            end = {}
-            try:
-                with call.running():
-                    stopped = await _forward(operations, source, result["key"])
-                if data and not stopped:
-                    end["data"] = pack(data(), "data")
-                    unpack(end["data"], "data")
-            except (Exception, asyncio.CancelledError) as error:
-                # This fails if the node has already ended the stream. The first error matters.
-                with suppress(OperationError):
-                    await operations.send("stream_end", error=describe(error))
-                raise
-            result = await operations.send("stream_end", **end)
-        recorded = _restore(operations, begin, result.get("data"))
-        return Streamed(result["text"], recorded, result["stopped"])
+
+    async def generate(key: str) -> dict[str, Any]:
+        if await _forward(operations, source, key) or not data:
+            return {}
+        packed = pack(data(), "data")
+        unpack(packed, "data")
+        return {"data": packed}
+
+    result = await _Stream(operations, generate, begin, Declared(declared.errors)).answer()
+    recorded = _restore(operations, begin, result.get("data"))
+    return Streamed(result["text"], recorded, result["stopped"])
 
 
 async def _forward(

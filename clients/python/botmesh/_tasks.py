@@ -14,11 +14,12 @@ from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
-from types import MethodType
+from types import CoroutineType, MethodType
 from typing import Any
 
 # More iterations of the event loop than nested `gather` calls need to start their tasks.
 ITERATIONS = 8
+OWN_FILES = __file__.removesuffix("tasks.py")
 # Both exist since Python 3.11.
 TIMEOUT: Any = getattr(asyncio, "Timeout", ())
 TASK_GROUP: Any = getattr(asyncio, "TaskGroup", ())
@@ -27,17 +28,33 @@ TASK_GROUP: Any = getattr(asyncio, "TaskGroup", ())
 class Lane:
     """Names a task by its parent, its function and its order of creation, which replays repeat."""
 
-    def __init__(self, name: str, running: set[asyncio.Future[Any]]) -> None:
+    def __init__(
+        self, name: str, running: set[asyncio.Future[Any]], parent: Lane | None = None
+    ) -> None:
         self.name = name
         self.running = running
         """The unfinished tasks that the handler has created."""
+        self.failed: list[tuple[str, tuple[str, ...]]] = parent.failed if parent else []
+        """The name of each failed call of the handler, and the keys of its lane's `ancestry`."""
+        self.ancestry: dict[str, int] = {**parent.ancestry} if parent else {}
+        """The lanes from the root to this one, each with the number of failures at its start."""
+        self.ancestry[name] = len(self.failed)
         self._children: dict[str, int] = {}
+
+    def siblings(self, call: str) -> list[str]:
+        """Returns the lanes in which this call has failed after this task had branched off."""
+        return [
+            path[-1]
+            for at, (name, path) in enumerate(self.failed)
+            if name == call
+            and any(known <= at and own not in path for own, known in self.ancestry.items())
+        ]
 
     def child(self, function: str) -> Lane:
         """Returns the lane of the next task that runs this function."""
         count = self._children[function] = self._children.get(function, 0) + 1
         path = f"{self.name}/{function}/{count}".encode()
-        return Lane(hashlib.sha256(path).hexdigest()[:12], self.running)
+        return Lane(hashlib.sha256(path).hexdigest()[:12], self.running, self)
 
 
 lane: ContextVar[Lane | None] = ContextVar("botmesh_lane", default=None)
@@ -87,13 +104,11 @@ class Race:
 
 async def races(root: object) -> list[Race]:
     """Returns the races around the current task, up to the handler's `root` task."""
-    task = asyncio.current_task()
-
+    found: list[Race] = []
     # The stack of a task is visible only while that task is suspended.
-    async def inspect() -> list[Race]:
-        return list(_around(task, root, set()))
-
-    return await asyncio.Task(inspect())
+    asyncio.get_running_loop().call_soon(found.extend, _around(asyncio.current_task(), root, set()))
+    await asyncio.sleep(0)
+    return found
 
 
 def is_in_group_with(other: object) -> bool:
@@ -163,6 +178,9 @@ def _expire(timeout: Any) -> None:
 def _context_managers(task: Any) -> Iterator[Any]:
     """Yields the managers of a suspended task's open `async with` blocks, outermost first."""
     for code in _coroutines(task):
+        # The SDK's own coroutines, which are most of the stack, open no timeouts or task groups.
+        if type(code) is CoroutineType and code.cr_code.co_filename.startswith(OWN_FILES):
+            continue
         stack = gc.get_referents(code)
         for item in stack:
             if type(item) is MethodType and getattr(item, "__name__", "") == "__aexit__":

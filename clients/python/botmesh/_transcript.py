@@ -32,6 +32,15 @@ class Transcript:
         """Returns whether the next question is certain to be new."""
         return self._is_caught_up and self.used == len(self._entries)
 
+    def answer(self, fields: dict[str, Any]) -> Any:
+        """Returns the next result if it belongs to this question, and otherwise changes nothing."""
+        if self.used < self._end and self.is_enabled:
+            tag, response = self._entries[self.used]
+            if "result" in response and tag == tag_of("ask", fields):
+                self.used += 1
+                return response["result"]
+        return None
+
     def recall(self, tag: str) -> Any:
         """Returns the next response, or `None` if it does not belong to this operation."""
         if self.used < self._end:

@@ -13,7 +13,7 @@ import types
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta
-from decimal import Decimal
+from decimal import Context, Decimal
 from enum import Enum
 from pathlib import Path
 from typing import Any, Union, get_args, get_origin, get_type_hints
@@ -110,6 +110,32 @@ def pack(value: Any, path: str, is_exact: bool = False, depth: int = 0) -> Any:
         return typed({name: inner(getattr(value, name), f".{name}", True) for name in set(names)})
     if _is_model(type(value)):
         return typed(check(_dump_model(value, path), path))
+    return check(value, path)
+
+
+def about_json(value: Any, path: str = "about", depth: int = 0) -> Any:
+    """Returns an input as JSON data without class names, so that a class can be renamed."""
+    if depth > DEPTH_MAX:
+        raise UnstorableError(path, f"it is nested more than {DEPTH_MAX} levels deep")
+    if isinstance(value, Enum):
+        value = value.value
+    elif _is_model(type(value)):
+        value = _dump_model(value, path)
+    elif dataclasses.is_dataclass(type(value)):
+        value = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if isinstance(value, dict):
+        return {
+            check(key, path): about_json(item, f"{path}[{key!r}]", depth + 1)
+            for key, item in string_keys(value, path).items()
+        }
+    if isinstance(value, (list, tuple)):
+        return [about_json(item, f"{path}[{at}]", depth + 1) for at, item in enumerate(value)]
+    if isinstance(value, Decimal):
+        # 1.50 is the same price as 1.5.
+        value = value.normalize(Context(prec=len(str(value))))
+    for cls, (write, _) in SCALARS.items():
+        if isinstance(value, cls):
+            return write(value)
     return check(value, path)
 
 

@@ -13,6 +13,8 @@ from botmesh.testing import TestBot
 
 # The default keeps the test short. A conversation supports at least 1,000 checked answers.
 ANSWERS = int(os.environ.get("TEST_CHECKED_ANSWERS", "40"))
+# Likewise, it supports at least 200 long answers with a call each.
+LONG_ANSWERS = int(os.environ.get("TEST_LONG_ANSWERS", "5"))
 
 
 class ChangeTest(Scripted):
@@ -184,6 +186,39 @@ class ChangeTest(Scripted):
         self.test.restart()
         self.ann.says("a").hears("a True 600000")
         self.assertEqual(self.calls, answers)
+
+    def test_long_answers_with_a_call_each_survive_a_restart(self) -> None:
+        answers = [f"{at:x>4000}" for at in range(LONG_ANSWERS)]
+
+        async def talk(c: Conversation) -> str:
+            saved = [await c.once("save", self.call(await c.ask("More?"))) for _ in answers]
+            return f"{await c.ask('Last?')} {saved == answers}"
+
+        self.start(talk)
+        for answer in answers:
+            self.ann.hears("More?").says(answer)
+        self.ann.hears("Last?")
+        self.test.restart()
+        self.ann.says("a").hears("a True")
+        self.assertEqual(self.calls, answers)
+
+    def test_a_check_finds_a_skipped_call_and_its_user_is_not_asked_to_start_again(self) -> None:
+        async def talk(c: Conversation) -> None:
+            await c.confirm("Pay?")
+            if not self.calls:
+                await c.once("charge", self.call(10))
+            await c.ask("Street?")
+
+        with TestBot(bot_of(talk), timeout=TIMEOUT) as self.test:
+            ann, bob = (self.user(name).says("/go").hears("Pay?") for name in ("ann", "bob"))
+            ann.says("yes").hears("Street?")
+            command = self.test._node._command
+            url = command[command.index("--handler-url") + 1]
+            report = self.operate("deploy", "check", "--allow-held", "--handler-url", url)
+            self.assertIn('skips the started call "charge"', report)
+            self.operate("conversation", "end", "talk")
+            self.assertIn("contact us", ann.hears_any()["text"])
+            self.assertIn("start again", bob.hears_any()["text"])
 
     def test_a_limit_raises_an_error_that_the_code_can_catch(self) -> None:
         async def route(ctx: Context) -> str:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import suppress
 from dataclasses import dataclass, make_dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -110,6 +112,65 @@ class RecordedTest(Scripted):
         self.start(talk)
         self.replay_twice()
         self.assertEqual(runs, {(51, "KeyError('card')")})
+
+    def test_the_exception_of_a_stream_is_equal_in_every_run(self) -> None:
+        async def model(key: str) -> AsyncIterator[str]:
+            yield self.call(Declined("Visa", code=51))(key)
+
+        async def talk(c: Conversation) -> Any:
+            try:
+                await c.stream("answer", model)
+            except Declined as error:
+                return await c.ask("A?", about=error.code) + await c.ask("B?")
+
+        self.start(talk)
+        self.replay_twice()
+        self.assertEqual(len(self.calls), 1)
+
+    def test_about_accepts_decimals_dates_and_dataclasses(self) -> None:
+        async def talk(c: Conversation) -> Any:
+            await c.confirm("Pay?", about=[price, DAY])
+            return await c.once("charge", self.call("paid"), about=Receipt(price, DAY))
+
+        price = Decimal("1.50")
+        self.start(talk).hears("Pay?")
+        price = Decimal("2.50")
+        self.ann.says("yes").hears("Pay?")
+        price = Decimal("2.5")
+        self.ann.says("yes").hears("paid")
+
+    def test_a_retry_with_another_price_holds(self) -> None:
+        async def talk(c: Conversation) -> None:
+            for price in (10, 11):
+                with suppress(TimeoutError):
+                    charge = c.once("charge", self.call(TimeoutError()), about=price)
+                    await asyncio.wait_for(charge, 600)
+
+        self.start(talk).hears("held").says("cancel").hears("Canceled.")
+        self.assertEqual(len(self.calls), 1)
+
+    def test_a_call_is_not_the_retry_of_its_failed_sibling(self) -> None:
+        async def talk(c: Conversation) -> str:
+            async def charge(name: str, about: Any, failed: asyncio.Event, waits: bool) -> None:
+                if waits:
+                    await failed.wait()
+                for _ in range(2):
+                    with suppress(KeyError):
+                        await asyncio.wait_for(
+                            c.once(name, self.call(KeyError()), about=about), 600
+                        )
+                failed.set()
+
+            for name, one, other in [("plain", None, None), ("priced", 1, 2)]:
+                failed = asyncio.Event()
+                await asyncio.gather(
+                    charge(name, one, failed, False), charge(name, other, failed, True)
+                )
+            return await c.ask("A?") + await c.ask("B?")
+
+        self.start(talk)
+        self.replay_twice()
+        self.assertEqual([self.keys.index(key) for key in self.keys], [0, 0, 2, 2, 4, 4, 6, 6])
 
     def test_only_a_definite_failure_leads_to_a_new_key(self) -> None:
         outcomes = {"a": Declined("a", code=51), "b": TimeoutError(), "c": KeyError(), "d": "paid"}

@@ -22,6 +22,12 @@ test('control flow', async (t) => {
       (c) => Promise.race([c.waitFor<string>('paid'), c.ask('A?')]).catch(() => 'caught'),
       (c) => Promise.race([c.ask('A?').then(String), sleep(500)]),
       (c) => Promise.any([c.sleep(1000), c.sleep(60_000)]),
+      (c) => Promise.race([wrap(() => c.ask('A?')), sleep(500)]),
+      (c) =>
+        Promise.race([
+          wrap(async () => await c.once('a', () => 1) + await c.ask('A?')),
+          new Promise<void>(() => {}),
+        ]),
       (c) => Promise.any([wrap(() => c.ask('A?')), sleep(500)]),
       (c) => Promise.race([wrap(() => c.ask('A?')), wrap(() => c.sleep(1500))]),
     ]

@@ -57,6 +57,37 @@ test('replay', async (t) => {
     ])
   })
 
+  await t.test('the error of a stream is the same in a replay', async () => {
+    const user = await rig.enter(async (c) => {
+      const error = await c.stream('answer', decline, { errors: [Declined] }).catch((e) => e)
+      return `${await c.ask('Again?')} ${error instanceof Declined && error.card.last4}`
+    })
+    await dialog(user, 'Again?', 'no', 'no 4242')
+  })
+
+  await t.test('siblings have their own keys, and a retry with another price holds', async () => {
+    const keys: string[] = []
+    const user = await rig.enter(async (c) => {
+      const charge = async (name: string, about?: number): Promise<void> => {
+        await c.once(name, ({ key }) => keys.push(key) && decline(), { about, errors: [Declined] })
+      }
+      await Promise.allSettled([charge('plain'), charge('plain')])
+      let hasFailed = false
+      await Promise.allSettled([1, 2].map(async (item) => {
+        await until(() => item === 1 || hasFailed)
+        try {
+          await charge('item', item)
+        } finally {
+          hasFailed = true
+        }
+      }))
+      await c.ask('More?')
+      for (const price of [10, 11]) await charge('loop', price).catch(String)
+    })
+    await dialog(user, 'More?', 'yes', 'held', '/cancel', 'Canceled.')
+    deepEqual([keys.length, new Set(keys).size], [5, 5])
+  })
+
   await t.test('only a definite error leads to a new key', async () => {
     for (const [options, count] of [[{ definite: [Declined] }, 2], [{}, 1]] as const) {
       const keys = new Set<string>()
@@ -199,6 +230,18 @@ test('replay', async (t) => {
     await user.hears('held')
     await rig.deploy({ order: order('How many cups?', ['How many?']) })
     await user.hears('2 2 Main')
+  })
+
+  await t.test('a removed conversation is held when its timeout is due', async () => {
+    // On a slow machine, the timeout can precede the deploy.
+    for (let timeoutMs = 2000;; timeoutMs *= 2) {
+      const start = Date.now()
+      const user = await rig.enter((c) => c.ask('Street?'), { timeoutMs })
+      await user.hears('Street?')
+      await rig.deploy({})
+      await (await rig.enter(() => 'deployed')).hears('deployed')
+      if (Date.now() - start < timeoutMs) return dialog(user, 'held', '/cancel', 'Canceled.')
+    }
   })
 
   await t.test('a first question whose price has changed is asked again', async () => {

@@ -65,6 +65,13 @@ pub enum CallError {
     /// replayed, so the call fails again without being made.
     #[error("call {name:?} failed when this step first ran: {why}")]
     FailedBefore { name: String, why: String },
+    /// In a persistent step, the call started while an earlier one with its name was running, and
+    /// neither has an [input](super::Once::about). The call was not made.
+    #[error(
+        "call {name:?} started while another call with that name was running, so a replay could \
+         swap their results; give each call its own name or `about`"
+    )]
+    Unordered { name: String },
     /// This replica lost the chat's turn or the job's claim.
     #[error(
         "cannot continue call {name:?} because the lease was lost ({reason:?}); return this \

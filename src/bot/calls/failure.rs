@@ -1,16 +1,19 @@
 //! Records a call's error so that a replay can rebuild it (guarantees CH7 to CH9).
 
 use std::error::Error;
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::error::CallError;
-use crate::bot::error::BoxError;
+use crate::bot::error::{BoxError, StreamError};
 
 /// The size of an error's data, as JSON.
 pub(crate) const DATA_BYTES_MAX: usize = 4 * 1024;
+/// The part of a message that identifies its error, even if a wrapper has truncated it.
+const MATCHED_CHARS_MAX: usize = 200;
 
 /// A recorded error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -22,6 +25,77 @@ pub(crate) struct Failure {
     /// Whether `data` is enough to rebuild an error of the original type.
     pub(crate) is_exact: bool,
     pub(crate) effect: Effect,
+    /// The variant and the partial text of a [`StreamError`]. The other fields then describe its source.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) stream: Option<Box<(StreamFault, String)>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum StreamFault {
+    Failed,
+    Stalled(Duration),
+    TimedOut(Duration),
+    TooLong(usize),
+    Empty,
+}
+
+impl Failure {
+    /// Returns `None` if the error is neither a [`StreamError`] nor one of `types`.
+    pub(super) fn record(error: &BoxError, types: &[ErrorType]) -> Option<Self> {
+        let known = |error| types.iter().find_map(|one| (one.record)(error));
+        let text_of = |error: &BoxError| Self {
+            message: crate::types::excerpt(error.to_string()),
+            ..Self::default()
+        };
+        let Some(stream) = error.downcast_ref::<StreamError>() else { return known(error) };
+        let mut failure = Self { is_exact: true, ..text_of(error) };
+        let (fault, partial) = match stream {
+            StreamError::Failed { partial, source, .. } => {
+                let described = known(source).or_else(|| source.downcast_ref().cloned());
+                failure = described.unwrap_or_else(|| text_of(source));
+                (StreamFault::Failed, partial.as_str())
+            }
+            StreamError::Stalled { partial, limit, .. } => {
+                (StreamFault::Stalled(*limit), &**partial)
+            }
+            StreamError::TimedOut { partial, limit, .. } => {
+                (StreamFault::TimedOut(*limit), &**partial)
+            }
+            StreamError::TooLong { partial, max, .. } => (StreamFault::TooLong(*max), &**partial),
+            StreamError::Empty { .. } => (StreamFault::Empty, ""),
+        };
+        let end = (0..=DATA_BYTES_MAX).rfind(|end| partial.is_char_boundary(*end)).unwrap_or(0);
+        Some(Self {
+            is_exact: failure.is_exact && end == partial.len(),
+            effect: Effect::Unknown,
+            stream: Some(Box::new((fault, partial[..end].to_owned()))),
+            ..failure
+        })
+    }
+
+    pub(super) fn rebuild(&self, name: &str, types: &[ErrorType]) -> Option<BoxError> {
+        let known = types.iter().find_map(|one| (one.rebuild)(self));
+        let Some((fault, partial)) = self.stream.as_deref().cloned() else { return known };
+        let (name, source) = (name.to_owned(), known.unwrap_or_else(|| self.clone().into()));
+        Some(Box::new(match fault {
+            StreamFault::Failed => StreamError::Failed { name, partial, source },
+            StreamFault::Stalled(limit) => StreamError::Stalled { name, partial, limit },
+            StreamFault::TimedOut(limit) => StreamError::TimedOut { name, partial, limit },
+            StreamFault::TooLong(max) => StreamError::TooLong { name, partial, max },
+            StreamFault::Empty => StreamError::Empty { name },
+        }))
+    }
+
+    /// Returns the start of the error that a stream has yielded. An SDK raises that error without a wrapper.
+    pub(super) fn source_message(&self) -> Option<&str> {
+        let end = self
+            .message
+            .char_indices()
+            .nth(MATCHED_CHARS_MAX)
+            .map_or(self.message.len(), |(end, _)| end);
+        (self.stream.is_some() && end > 0).then(|| &self.message[..end])
+    }
 }
 
 /// The effect of a failed call on its service.
@@ -40,8 +114,8 @@ pub(crate) enum Effect {
 /// Converts one type of error to a [`Failure`] and back.
 #[derive(Clone, Copy)]
 pub(crate) struct ErrorType {
-    pub(super) record: fn(&BoxError) -> Option<Failure>,
-    pub(super) rebuild: fn(&Failure) -> Option<BoxError>,
+    record: fn(&BoxError) -> Option<Failure>,
+    rebuild: fn(&Failure) -> Option<BoxError>,
 }
 
 impl ErrorType {
@@ -63,6 +137,7 @@ impl ErrorType {
                 data,
                 is_exact: true,
                 effect: Effect::Complete,
+                stream: None,
             })
         },
         rebuild: |failure| {
@@ -74,7 +149,7 @@ impl ErrorType {
         },
     };
 
-    pub(super) fn declared<E, const IS_DEFINITE: bool>() -> Self
+    pub(crate) fn declared<E, const IS_DEFINITE: bool>() -> Self
     where
         E: Error + Serialize + DeserializeOwned + Send + Sync + 'static,
     {
@@ -87,6 +162,7 @@ impl ErrorType {
                     is_exact: fields.is_some(),
                     data: fields.map(|fields| json!({ type_name::<E>(): fields })).into(),
                     effect: if IS_DEFINITE { Effect::Nothing } else { Effect::Unknown },
+                    stream: None,
                 })
             },
             rebuild: |failure| {

@@ -36,7 +36,10 @@ pub(crate) async fn withdraw(
 ) -> Result<bool> {
     let words = |text: &str| text.split_whitespace().collect::<String>();
     let has_escaped = |old: &Record| match &old.outcome {
-        Outcome::Failed { why } => words(error).contains(&words(why)),
+        Outcome::Failed { why } => {
+            let source = old.error.as_ref().and_then(|failure| failure.source_message());
+            words(error).contains(&words(source.unwrap_or(why)))
+        }
         _ => false,
     };
     let escaped = {
@@ -56,7 +59,12 @@ pub(crate) async fn withdraw(
         return Ok(false);
     }
     let _writing = host.ledger().writing.try_lock()?;
-    rewrite(host, |records| records.retain(|old| old.id != escaped)).await.map(|()| true)
+    let remove = |records: &mut Vec<Record>| {
+        let later = records.iter_mut().skip_while(|old| old.id != escaped);
+        later.for_each(|old| old.is_optional = true);
+        records.retain(|old| old.id != escaped);
+    };
+    rewrite(host, remove).await.map(|()| true)
 }
 
 async fn rewrite(host: &dyn Host, change: impl FnOnce(&mut Vec<Record>)) -> Result {

@@ -26,8 +26,6 @@ impl Place {
     }
 
     /// Returns `true` if the call has the record's input, or a name like `charge_v2` for the record's `charge`.
-    ///
-    /// Code may skip a finished call, as in "create the customer unless one exists", so not every later call is suspect.
     fn resembles(&self, record: &Record) -> bool {
         let extends = |long: &str, short: &str| {
             long.strip_prefix(short).is_some_and(|rest| {
@@ -37,6 +35,10 @@ impl Place {
         (self.about.is_some() && self.about == record.about)
             || extends(&self.name, &record.name)
             || extends(&record.name, &self.name)
+    }
+
+    fn is_sibling_of(&self, other: &Self) -> bool {
+        other.lane.as_ref().is_some_and(|lane| self.siblings.contains(lane))
     }
 
     pub(super) fn has_input_of(&self, record: &Record) -> bool {
@@ -70,6 +72,17 @@ impl History<'_> {
     fn retried(&self, call: &Place) -> Option<usize> {
         let same = self.tally.unfinished.iter().enumerate();
         let same = same.filter(|(_, old)| old.name == call.name && old.about == call.about);
+        // An earlier release recorded no lanes, and its calls must keep their numbers.
+        let lacks_lane = |old: &Place| {
+            let is_own = |one: &Record| one.name == old.name && one.nth == old.nth;
+            self.records.iter().any(|one| is_own(one) && one.lane.is_none())
+        };
+        let is_concurrent = |old: &Place| {
+            old.sequence >= call.sequence || (call.is_sibling_of(old) && !lacks_lane(old))
+        };
+        let same = same.filter(|(_, old)| {
+            call.about.is_some() || old.after != call.after || !is_concurrent(old)
+        });
         same.min_by_key(|(_, old)| old.lane != call.lane).map(|(at, _)| at)
     }
 
@@ -91,13 +104,22 @@ impl History<'_> {
         own.map(|old| old.nth).min().unwrap_or(next)
     }
 
-    /// Returns the place of the next call. `knows_failures` means that the code has received all errors so far.
-    pub(super) fn take(&mut self, call: Place, knows_failures: bool) -> Place {
+    /// Returns the place of the next call.
+    pub(super) fn take(&mut self, call: Place) -> Place {
         if let Some(at) = self.retried(&call) {
-            return Place { after: call.after, is_retry: true, ..self.tally.unfinished.remove(at) };
+            let Place { after, is_unordered, .. } = call;
+            return Place {
+                after,
+                is_unordered,
+                is_retry: true,
+                ..self.tally.unfinished.remove(at)
+            };
         }
         let has_failed = |old: &Place| old.key.is_some() && old.after == call.after;
-        if knows_failures && !is_read(&call.name) && self.tally.unfinished.iter().any(has_failed) {
+        if call.knows_failures
+            && !is_read(&call.name)
+            && self.tally.unfinished.iter().any(has_failed)
+        {
             self.tally.compensated_at = call.after;
         }
         let nth = self.number(&call);
@@ -113,7 +135,7 @@ impl History<'_> {
         let (nth, mut own) = (self.number(call), self.open(&call.name));
         own.retain(|old| old.nth == nth);
         match own.is_empty() {
-            true => self.skipped(call, false).is_some(),
+            true => self.skipped(call, false).or_else(|| self.missing()).is_some(),
             false => !own.iter().any(|old| call.fits(old)),
         }
     }
@@ -130,6 +152,16 @@ impl History<'_> {
                     && !self.is_taken(&old.name, old.nth)
             })
             .copied()
+    }
+
+    /// Returns a started call that the code has to ask for before any new call, which could be the same one renamed.
+    fn missing(&self) -> Option<&Record> {
+        let is_required =
+            |old: &Record| old.after.is_some() && old.is_external() && !old.is_optional;
+        self.records
+            .iter()
+            .copied()
+            .find(|old| is_required(old) && !self.is_taken(&old.name, old.nth))
     }
 
     /// Returns the reason that a persistent step must not start this call, which has no record.
@@ -149,22 +181,43 @@ impl History<'_> {
                  before it; deploy the previous calls"
             ));
         }
+        if let Some(record) = self.missing().filter(|_| call.after.is_some()) {
+            return Some(describe_missing(record, &format!("the new call {name:?}")));
+        }
         if precedes_signal {
             return Some(format!(
                 "the code makes the new call {name:?} before a signal that has arrived or is expected; deploy the previous calls"
             ));
         }
-        // Without a wait in between, calls with one name and different inputs are the items of a loop.
-        let is_in_doubt =
-            |old: &Place| old.name == *name && old.key.is_some() && old.after < call.after;
+        let follows = |old: &Place| {
+            let is_concurrent =
+                call.is_sibling_of(old) || self.tally.overlaps.are_concurrent(call, old);
+            old.after < call.after
+                || (call.after.is_some() && call.knows_failures && !is_concurrent)
+        };
+        let is_in_doubt = |old: &Place| old.name == *name && old.key.is_some() && follows(old);
         self.tally.unfinished.iter().any(is_in_doubt).then(|| {
             format!(
                 "call {name:?} failed and may have taken effect, but its retry has a different \
                  `about`; check its key at the service; in the code, retry with the same input, \
-                 and declare errors such as a declined card as definite"
+                 declare errors such as a declined card as definite, and give each item of a \
+                 loop its own call name"
             )
         })
     }
+}
+
+fn describe_missing(Record { name, .. }: &Record, next: &str) -> String {
+    format!(
+        "the code skips the started call {name:?}, which {next} could repeat; restore the skipped \
+         call, and put any condition that can change inside it"
+    )
+}
+
+/// Returns the reason that the step's next new call would hold the conversation.
+pub(crate) fn pending_objection(records: &[Record], tally: &mut Tally) -> Option<String> {
+    let history = History { tally, records: records.iter().collect() };
+    history.missing().map(|record| describe_missing(record, "a later call"))
 }
 
 /// Returns a call or update that would be left behind if the step took another path from `position` on.

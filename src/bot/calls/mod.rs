@@ -6,6 +6,7 @@
 //! | `once`, `error` | the public API |
 //! | `run`, `tally` | one run of a handler, step or job: numbers its calls, and makes or replays each one |
 //! | `matching` | finds a call's record, and decides whether the code still agrees with the records |
+//! | `overlap` | distinguishes concurrent calls from a call and its retry |
 //! | `failure` | records an error so that a replay can rebuild it |
 //! | `handled` | stores the failures that a step has acted on |
 //! | `spill` | stores a result outside a full row |
@@ -23,6 +24,7 @@ mod key;
 pub(crate) mod ledger;
 pub(crate) mod matching;
 pub(crate) mod once;
+mod overlap;
 pub(crate) mod position;
 pub(crate) mod record;
 pub(crate) mod run;

@@ -131,7 +131,13 @@ impl<'c, T: Serialize + DeserializeOwned + 'c> Once<'c, T> {
     }
 
     /// Marks the call as running in the task `lane` of another process, which sends one operation at a time.
-    pub(crate) fn remote(mut self, lane: Option<String>, knows_failures: bool) -> Self {
+    pub(crate) fn remote(
+        mut self,
+        lane: Option<String>,
+        siblings: Vec<String>,
+        knows_failures: bool,
+    ) -> Self {
+        self.request.siblings = siblings;
         self.request.knows_failures = knows_failures;
         (self.request.lane, self.request.awaits_others) = (lane, false);
         self.request.errors.push(ErrorType::REMOTE);

@@ -91,6 +91,9 @@ pub(crate) struct Record {
     /// The step was replayed and has not asked for this record since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) unused: bool,
+    /// Unchanged code can skip this call, because it depends on a race or on a failure that was withdrawn.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_optional: bool,
     /// In a persistent step: the number of questions and waits for a signal that had ended before the call.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) after: Option<u32>,

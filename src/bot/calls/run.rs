@@ -13,6 +13,7 @@ use super::failure::{Effect, ErrorType, Failure};
 use super::key;
 use super::ledger::{self, Host};
 use super::matching::History;
+use super::overlap::InFlight;
 use super::record::{FINAL_FAILURE, Outcome, Owner, Record, SPILLED, is_read};
 use super::spill;
 use super::tally::{Halt, Place, Tally};
@@ -69,9 +70,10 @@ pub(crate) struct Request<'c> {
     pub(crate) at_most_once: bool,
     pub(crate) is_stream: bool,
     pub(crate) lane: Option<String>,
+    pub(crate) siblings: Vec<String>,
     /// Whether concurrent calls can start while this one waits.
     pub(crate) awaits_others: bool,
-    /// See [`History::take`].
+    /// See [`Place::knows_failures`].
     pub(crate) knows_failures: bool,
     pub(crate) errors: Vec<ErrorType>,
     pub(crate) perform: Perform<'c>,
@@ -87,6 +89,7 @@ impl<'c> Request<'c> {
             at_most_once: false,
             is_stream: false,
             lane: None,
+            siblings: Vec::new(),
             awaits_others: true,
             knows_failures: true,
             errors,
@@ -115,6 +118,7 @@ impl Drop for Attempt<'_> {
         let why = self.failure.take().filter(|_| is_replayable);
         let failure = why.map(|why| Record { by: 0, ..self.record(Outcome::Failed { why }) });
         let mut tally = self.run.tally.lock();
+        self.place.sequence = tally.overlaps.count;
         tally.unfinished.push(self.place.clone());
         tally.used.extend(failure.as_ref().map(|failure| failure.id));
         tally.failures.extend(failure);
@@ -153,6 +157,7 @@ impl Run {
             about,
             outcome,
             unused: false,
+            is_optional: false,
             after: self.after,
             lane: None,
             key: None,
@@ -176,13 +181,17 @@ impl Run {
     }
 
     /// Returns the place of a call, without its number.
-    fn place_of(&self, Request { name, about, lane, .. }: &Request<'_>) -> Place {
+    fn place_of(&self, request: &Request<'_>) -> Place {
+        let Request { name, about, lane, .. } = request;
         let lane = if is_read(name) { self.read_lane() } else { lane.clone() };
         Place {
             name: name.clone(),
             about: about.clone(),
             lane,
             after: self.after,
+            siblings: request.siblings.clone(),
+            knows_failures: request.knows_failures,
+            sequence: u64::MAX,
             ..Place::default()
         }
     }
@@ -210,16 +219,20 @@ impl Run {
 
     /// Returns the call's result as JSON, or `None` if an at-most-once call is in doubt.
     pub(crate) async fn call(&self, request: Request<'_>) -> Result<Option<String>> {
+        let mut place = self.place_of(&request);
+        let flight = InFlight::begin(&self.tally, &mut place);
         for _ in 0..CONTEST_PAUSES {
             if !request.awaits_others || !self.is_contested(&request) {
                 break;
             }
             self.host.pause(PAUSE).await;
         }
-        let place = self
-            .with_history(|history| history.take(self.place_of(&request), request.knows_failures));
+        let place = self.with_history(|history| history.take(place));
         let mut attempt =
             Attempt { run: self, place, failure: None, error: None, succeeded: false };
+        if request.awaits_others {
+            flight.let_others_begin().await;
+        }
         let span = trace::call(&request.name);
         let result = match self.is_recorded {
             true => attempt.recorded(&*self.host, request).instrument(span.clone()).await,
@@ -245,11 +258,12 @@ impl Attempt<'_> {
     }
 
     fn record(&self, outcome: Outcome) -> Record {
-        let Place { name, nth, about, lane, key, .. } = self.place.clone();
+        let Place { name, nth, about, lane, key, is_optional, .. } = self.place.clone();
         Record {
             nth,
             lane,
             key,
+            is_optional,
             error: self.error.clone(),
             ..self.run.record(&name, about, outcome)
         }
@@ -324,7 +338,7 @@ impl Attempt<'_> {
                 Ok(Some(result))
             }
             Err(error) => {
-                self.error = errors.iter().find_map(|one| (one.record)(&error)).map(Box::new);
+                self.error = Failure::record(&error, &errors).map(Box::new);
                 let effect = self.error.as_ref().map_or(Effect::Unknown, |error| error.effect);
                 if effect != Effect::Unknown {
                     let (result_type, result) = (FINAL_FAILURE.to_owned(), String::new());
@@ -390,7 +404,7 @@ impl Attempt<'_> {
             _ => found.error.as_ref().map(|error| error.message.clone()).unwrap_or_default(),
         };
         let error = found.error.as_deref();
-        let rebuilt = error.and_then(|error| errors.iter().find_map(|one| (one.rebuild)(error)));
+        let rebuilt = error.and_then(|error| error.rebuild(&name, errors));
         if rebuilt.is_none() || !error.is_some_and(|error| error.is_exact) {
             self.run.tally.lock().inexact = self.run.after.map(|after| (name.clone(), after));
         }
@@ -419,6 +433,15 @@ impl Attempt<'_> {
         let is_check = host.ledger().is_check.load(Ordering::Acquire);
         if let Some(halt) = halt.or_else(|| is_check.then(|| Halt::Unrecorded(self.name()))) {
             return self.run.halt(halt).await;
+        }
+        if self.place.is_unordered && begun.is_none() {
+            let error = CallError::Unordered { name: self.name() };
+            if after.is_some() {
+                self.run.tally.lock().is_unordered = true;
+                self.failure = Some(error.to_string());
+                return Err(error);
+            }
+            tracing::warn!(%error, "only timing orders two recorded calls");
         }
         if begun.is_none() || self.place.is_retry {
             self.check_limits(host).inspect_err(|_| self.run.tally.lock().is_full = true)?;

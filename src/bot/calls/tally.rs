@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::overlap::Overlaps;
 use super::record::{Outcome, Owner, Record};
 
 /// The progress of a run. A step's tally lasts for as many turns as its visit.
@@ -19,6 +20,9 @@ pub(crate) struct Tally {
     pub(crate) halt: Option<Halt>,
     /// A call or a wait has failed because the visit is too long.
     pub(crate) is_full: bool,
+    /// A call was rejected because a replay could give it another call's result.
+    pub(crate) is_unordered: bool,
+    pub(super) overlaps: Overlaps,
     /// The calls that failed or were dropped. The next call with the same name and input continues one.
     pub(super) unfinished: Vec<Place>,
     /// The records that this run has written or replayed.
@@ -73,6 +77,16 @@ pub(super) struct Place {
     pub(super) nth: u32,
     pub(super) about: Option<String>,
     pub(super) lane: Option<String>,
+    /// The lanes whose failed calls are concurrent with this one.
+    pub(super) siblings: Vec<String>,
+    /// Whether the code has received all errors so far.
+    pub(super) knows_failures: bool,
+    /// The number of calls that had begun when this one began or, if it is unfinished, when it ended.
+    pub(super) sequence: u64,
+    /// Whether only timing orders this call and another one with its name.
+    pub(super) is_unordered: bool,
+    /// See [`Record::is_optional`].
+    pub(super) is_optional: bool,
     /// See [`Record::after`].
     pub(super) after: Option<u32>,
     /// The idempotency key, once the call has started.

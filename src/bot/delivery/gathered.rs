@@ -31,6 +31,9 @@ pub(crate) struct Gathered {
     pub(crate) is_fixed: bool,
     /// The message as the hooks had changed it when the batch was fixed.
     pub(crate) hooked: Option<Message>,
+    /// An attempt has failed while the message was an answer, so its retry must not reach a route.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_answer: bool,
 }
 
 /// A decoded body.

@@ -68,6 +68,13 @@ pub(super) fn is_for_routes(run: &TurnRun, message: &Message) -> bool {
         || (is_bare_command(message) && has_route())
 }
 
+/// Extends the mention of a gathered message to the next one, unless that starts with another name.
+pub(super) fn as_follow_up(run: &TurnRun, message: Message, current: &Message) -> Message {
+    let names_another = message.text.trim_start_matches('<').starts_with('@');
+    let follows = message.is_in_group() && run.requires_mention() && current.mentions_bot();
+    if follows && !names_another { message.with_mention(true) } else { message }
+}
+
 /// Returns a waiting message as its own turn will see it, if that turn follows the one for `current`.
 pub(super) fn as_next(run: &TurnRun, message: Message, current: &Message) -> Message {
     if !message.is_in_group() || !reads_mentions(run) {

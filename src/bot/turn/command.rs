@@ -6,6 +6,7 @@ use serde::Deserialize;
 
 use super::state::{End, Exit, Fresh, Mismatch, OpenConversation, TurnRun, cause};
 use super::{late, leftovers, stored};
+use crate::bot::calls::matching;
 use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::code::StartPoint;
 use crate::bot::conversation::log::json_of;
@@ -54,8 +55,8 @@ fn rejected(why: String) -> Executed {
 
 async fn end(run: &TurnRun, stored: &Checkpoint) -> Exit<Executed> {
     leftovers::abandon(&run.scope, "an operator ended the conversation").await?;
-    let notice =
-        run.runtime.handover.notice(stored.log.as_ref().and_then(|log| log.lang.as_deref()));
+    let lang = stored.log.as_ref().and_then(|log| log.lang.as_deref());
+    let notice = run.end_notice(Some(stored), lang);
     run.scope.notify("ended", notice.into()).await.unwrap_or_else(|error| run.scope.report(error));
     Ok((CommandResult::Done, Some(End::Over)))
 }
@@ -105,6 +106,12 @@ async fn check(run: &TurnRun, mut stored: Checkpoint) -> Exit<CommandResult> {
         End::Mismatch(mismatch) => CommandResult::WouldBeHeld(mismatch.into_text()),
         End::Failed(error) | End::FailedForGood(error) => CommandResult::Failed(cause(&error)),
         end @ End::Lost(_) => return Err(end),
+        End::Waits(live) => {
+            let core = &live.core;
+            let records = run.scope.calls.records_of(&core.calls.owner(&core.id, core.step().0));
+            let why = core.calls.with_tally(|tally| matching::pending_objection(&records, tally));
+            why.map_or(CommandResult::Done, CommandResult::WouldBeHeld)
+        }
         _ => CommandResult::Done,
     })
 }

@@ -193,14 +193,17 @@ impl TurnRun {
         let Some(tally) = core.calls.tally().filter(|_| !core.is_replaying()) else {
             return End::Failed(error);
         };
-        let is_full = tally.lock().is_full;
+        let is_final = {
+            let tally = tally.lock();
+            tally.is_full || tally.is_unordered
+        };
         let withdrawn =
             handled::withdraw(&*self.scope, &tally, core.position(), &cause(&error)).await;
         let may_retry = withdrawn.unwrap_or_else(|error| {
             tracing::warn!(chat = %self.scope.shown(), %error, "failed to withdraw a call's failure");
             true
         });
-        if may_retry && !is_full { End::Failed(error) } else { self.abort(error).await }
+        if may_retry && !is_final { End::Failed(error) } else { self.abort(error).await }
     }
 
     fn start(&self, live: Box<Live>, hooked: bool) -> Run {

@@ -8,7 +8,7 @@
 use std::sync::Once;
 use std::time::Duration;
 
-use super::addressing::{as_next, is_for_routes};
+use super::addressing::{as_follow_up, as_next, is_for_routes};
 use super::state::{End, OpenConversation, TurnRun};
 use super::taps::Tapped;
 use crate::bot::context::Ctx;
@@ -58,6 +58,24 @@ impl Batch {
     /// Returns `true` if the message has passed the hooks in an earlier turn.
     pub(super) fn is_requeued(&self) -> bool {
         self.0.as_ref().is_some_and(|gathered| gathered.requeued.is_some())
+    }
+
+    pub(super) fn is_answer(&self) -> bool {
+        self.0.as_ref().is_some_and(|gathered| gathered.is_answer)
+    }
+
+    /// Stores in the journal that the message is an answer, in case it becomes a dead letter.
+    pub(super) async fn mark_as_answer(&mut self, run: &TurnRun) {
+        if self.is_answer() || !run.scope.stops().can_see_queue() {
+            return;
+        }
+        let gathered = self.0.get_or_insert_default();
+        gathered.is_answer = true;
+        let body = encode(run.scope.message(), gathered, run.scope.retried);
+        let write = body.map(|body| Op::amend(run.scope.turn().ticket(), body));
+        if let Err(error) = run.scope.write_now(write.as_slice()).await {
+            tracing::warn!(chat = %run.scope.shown(), %error, "failed to mark a message as an answer");
+        }
     }
 
     /// Gives a retry the message that the hooks had produced when the batch was fixed. `received` is the message
@@ -234,6 +252,7 @@ fn move_into(
 ) -> Option<Op> {
     let Journaled { message, gathered, retried } = Journaled::decode(&record.body).ok()?;
     let mut next = gathered.map(|gathered| *gathered).unwrap_or_default();
+    let message = as_follow_up(run, message, ctx.message());
     let seen = as_next(run, message.clone(), ctx.message());
     let is_ignored = !routed.is_handoff() && !is_for_routes(run, &seen);
     if next.is_fixed || is_ignored || !is_for(run, routed, &seen) {

@@ -192,7 +192,14 @@ async fn resume(run: &TurnRun, mut stored: Checkpoint) -> Exit {
     let (live, _) = run.take_over(stored, &mut ctx).await?;
     let core = live.core.clone();
     core.expect_answer();
-    let end = match (run.restore(live, &ctx).await, answer) {
+    let (restored, now_ms) = (run.restore(live, &ctx).await, run.runtime.store.now_ms());
+    let is_due = core.deadline_ms().is_some_and(|due_ms| due_ms <= now_ms)
+        && !late::has_failed_input(run, core.open_wait(), core.opened()).await?;
+    let end = match (restored, answer) {
+        // The hold may have begun after this timer, so it must not end before the timer has fired.
+        (Restored::AtWait(live), None) if is_due => {
+            run.act_on(core.due_by_deadline(now_ms), live).await
+        }
         (Restored::AtWait(live), Some(answer)) => {
             ctx.set_heard(answer);
             core.with_signals(|pending| pending.extend(later.into_iter().flatten()));

@@ -50,6 +50,11 @@ impl<'a> Inbound<'a> {
         self.batch.hand_over_again(run, found, &self.ctx);
         run.scope.set_after_hooks(self.ctx.heard());
         match self.deliver(found).await {
+            Ok(End::Unanswered) if run.scope.retried.is_some() && self.batch.is_answer() => {
+                let why = "the conversation ended without using this retried answer";
+                run.scope.keep_message(self.ctx.message(), why);
+                Ok(End::Over)
+            }
             Ok(End::Unanswered) => self.route().await,
             end => end,
         }
@@ -122,11 +127,28 @@ impl<'a> Inbound<'a> {
         let (run, ctx) = (self.run, &mut self.ctx);
         // A queued cancel word always counts, but a retried one may belong to an earlier conversation.
         if run.scope.retried.is_some() {
+            if self.batch.is_answer() {
+                late::require_question(run, found)?;
+            }
             late::reject_outdated(run, found, ctx)?;
         }
         cleanup::cancel(run, found, ctx).await?;
         late::reject_outdated(run, found, ctx)?;
         run.scope.waits.lock().answer = Some(ctx.heard());
+        let is_answer = late::expects_answer(run, found);
+        // An attempt that crashes or times out cannot mark the message.
+        if is_answer && run.scope.attempt() > 1 {
+            Box::pin(self.batch.mark_as_answer(run)).await;
+        }
+        let end = self.continue_conversation(found).await;
+        if is_answer && matches!(end, Ok(End::Failed(_)) | Err(End::Failed(_))) {
+            Box::pin(self.batch.mark_as_answer(run)).await;
+        }
+        end
+    }
+
+    async fn continue_conversation(&mut self, found: &mut OpenConversation) -> Exit {
+        let (run, ctx) = (self.run, &mut self.ctx);
         match found.take() {
             OpenConversation::Nothing => Ok(End::Unanswered),
             OpenConversation::Memory(live) if live.core.is_busy() => {

@@ -7,6 +7,7 @@ use super::state::{End, Exit, OpenConversation, TurnRun};
 use crate::bot::calls::ledger::Host;
 use crate::bot::context::Ctx;
 use crate::bot::conversation::log::OpenWait;
+use crate::bot::conversation::position::first_id;
 use crate::bot::delivery::gathered::Journaled;
 use crate::bot::delivery::record::{KIND_SIGNAL, OWN_KINDS};
 use crate::bot::error::NoRetry;
@@ -43,6 +44,27 @@ pub(super) fn reject_outdated(run: &TurnRun, found: &mut OpenConversation, ctx: 
     Err(found.unchanged())
 }
 
+/// Returns `true` if the chat's conversation expects an answer, and was not started by this message.
+pub(super) fn expects_answer(run: &TurnRun, found: &OpenConversation) -> bool {
+    match found {
+        _ if found.is_busy() => false,
+        OpenConversation::Memory(_) => true,
+        OpenConversation::Stored(stored) => {
+            stored.stub.is_none() && first_id(&stored.conversation) != first_id(run.scope.origin())
+        }
+        OpenConversation::Nothing | OpenConversation::Garbage(_) => false,
+    }
+}
+
+/// Ends the turn of a retried answer if no question is open.
+pub(super) fn require_question(run: &TurnRun, found: &OpenConversation) -> Exit<()> {
+    let is_in_use = matches!(found, OpenConversation::Stored(stored) if run.has_given(stored));
+    if is_in_use || expects_answer(run, found) {
+        return Ok(());
+    }
+    Err(stay_dead(run, "the message is an answer to a question that is no longer open"))
+}
+
 /// Makes a retried dead letter that has no recipient a dead letter again.
 pub(super) fn stay_dead(run: &TurnRun, why: &str) -> End {
     let source = std::sync::Arc::new(NoRetry::new(format!("{why}; {REJECTED_RETRY}")));
@@ -77,11 +99,15 @@ pub(super) async fn outdate_queue(run: &TurnRun) -> Exit<()> {
     scan_queue(run, |ticket, _| run.scope.waits.lock().answers_from = ticket.0 + 1).await
 }
 
-/// Ends a deadline's turn if an answer or signal arrived in time, and has failed.
-pub(super) async fn await_dead_letter(run: &TurnRun, found: &mut OpenConversation) -> Exit<()> {
+/// Returns `true` if an answer or signal for a wait with a timeout arrived in time, and has failed.
+pub(super) async fn has_failed_input(
+    run: &TurnRun,
+    wait: Option<OpenWait>,
+    opened: Option<u64>,
+) -> Exit<bool> {
     let has_input = |wait: &OpenWait| wait.awaited.is_question() || !wait.signals().is_empty();
-    let wait = found.wait().filter(|wait| wait.timeouts.is_some() && has_input(wait));
-    let Some((wait, opened)) = wait.zip(found.opened()) else { return Ok(()) };
+    let wait = wait.filter(|wait| wait.timeouts.is_some() && has_input(wait));
+    let Some((wait, opened)) = wait.zip(opened) else { return Ok(false) };
     let ends_wait = |ticket: Option<TicketId>, record: &JournalRecord| {
         let Ok(Journaled { message, retried, .. }) = Journaled::decode(&record.body) else {
             return false;
@@ -104,10 +130,16 @@ pub(super) async fn await_dead_letter(run: &TurnRun, found: &mut OpenConversatio
         .any(|one| one.record.chat == chat && ends_wait(Some(one.ticket), &one.record));
     // A letter that has just been retried is behind this deadline.
     scan_queue(run, |_, record| is_pending |= ends_wait(None, record)).await?;
-    if !is_pending {
+    Ok(is_pending)
+}
+
+/// Ends a deadline's turn if its wait [has a failed input](has_failed_input).
+pub(super) async fn await_dead_letter(run: &TurnRun, found: &mut OpenConversation) -> Exit<()> {
+    if !has_failed_input(run, found.wait(), found.opened()).await? {
         return Ok(());
     }
-    let due_ms = wait.timeouts.and_then(|timeouts| timeouts.deadline_ms()).unwrap_or_default();
+    let store = &run.runtime.store;
+    let due_ms = found.wait().and_then(|wait| wait.timeouts?.deadline_ms()).unwrap_or_default();
     let delay = (store.now_ms().saturating_sub(due_ms) / 2).clamp(CHECK_MS_MIN, CHECK_MS_MAX);
     run.scope.write_at_end(Op::set_deadline(run.scope.chat(), store.now_ms() + delay));
     Err(found.unchanged())

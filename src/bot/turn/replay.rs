@@ -2,7 +2,8 @@
 //! is rewound (DA2) unless that would leave a started call or a signal behind (CH2).
 
 use super::state::{End, Exit, Fresh, Mismatch, OpenConversation, TurnRun, cause};
-use super::{give_on, late, leftovers};
+use super::{give_on, late, leftovers, stored};
+use crate::bot::answers::ConversationNotices;
 use crate::bot::calls::matching;
 use crate::bot::calls::tally::Halt;
 use crate::bot::chat_state::StagedState;
@@ -93,6 +94,20 @@ impl TurnRun {
         Some(self.abort(self.step_error(flow, stand.step, why.into())).await)
     }
 
+    /// Returns the notice for a conversation that is ended by force. A user who may have paid must not start again.
+    pub(super) fn end_notice(&self, stored: Option<&Checkpoint>, lang: Option<&str>) -> String {
+        // The records of earlier steps are gone, and a user can pay before the signal arrives.
+        let may_have_paid = |stored: &Checkpoint| {
+            self.is_bound(stored)
+                || stored.mark().entry > 1
+                || stored.wait().is_some_and(|wait| !wait.signals().is_empty())
+        };
+        match stored.is_some_and(may_have_paid) {
+            true => ConversationNotices::ended(lang).to_owned(),
+            false => self.runtime.handover.notice(lang),
+        }
+    }
+
     /// Ends a conversation that can never continue, and notifies the user.
     pub(super) async fn abort(&self, error: RuntimeError) -> End {
         let answer = self.scope.waits.lock().answer.clone();
@@ -105,7 +120,12 @@ impl TurnRun {
         {
             return end;
         }
-        let notice = || self.runtime.handover.notice(self.scope.message().lang.as_deref()).into();
+        let stored = match stored::reload(&self.scope).await {
+            Ok(stored) => stored,
+            Err(end) => return end,
+        };
+        let notice =
+            || self.end_notice(stored.as_ref(), self.scope.message().lang.as_deref()).into();
         let content = self.runtime.failure_message().unwrap_or_else(notice);
         self.scope.notify("failed", content).await.unwrap_or_else(|error| self.scope.report(error));
         End::FailedForGood(error)

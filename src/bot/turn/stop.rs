@@ -1,8 +1,10 @@
 //! The stop signal of a turn (guarantees AG5 to AG8).
 //!
 //! A stop is a journaled message that waits behind the running turn. It therefore survives a failover, and cannot
-//! affect a later message. The commit that ends a turn removes the stops, if the turn has looked for any.
+//! affect a later message. The commit that ends a turn removes the stops, if the turn has looked for any. A stop
+//! with a user's message before it stays, so that it also stops the answer to that message.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +17,7 @@ use crate::bot::services::Services;
 use crate::content::Received;
 use crate::coordinator::Turn;
 use crate::store::{JournalRecord, Op, StoreError};
-use crate::types::{KIND_STOP, Message, TicketId, hidden};
+use crate::types::{KIND_STOP, Message, TicketId, VALUE_BYTES_MAX, hidden};
 
 /// The number of waiting messages that are read at once.
 const PAGE: usize = 64;
@@ -32,7 +34,9 @@ struct Found {
     requires_mention: bool,
     /// The last ticket that was compared with `words`.
     read_to: Option<TicketId>,
-    tickets: Vec<TicketId>,
+    tickets: BTreeMap<TicketId, Message>,
+    /// The waiting messages of the user that are not stops.
+    inputs: BTreeSet<TicketId>,
     is_watched: bool,
     is_reported: bool,
 }
@@ -46,13 +50,18 @@ pub(crate) fn is_stop_word(words: Option<&[String]>, message: &Message) -> bool 
 }
 
 impl Found {
-    fn is_stop(&self, record: &JournalRecord) -> bool {
-        let Ok(Journaled { message, gathered: None, .. }) = Journaled::decode(&record.body) else {
-            return false;
+    fn classify(&mut self, ticket: TicketId, record: &JournalRecord) {
+        let Ok(Journaled { message, gathered, .. }) = Journaled::decode(&record.body) else {
+            return;
         };
         let is_addressed =
             !self.requires_mention || !message.is_in_group() || message.mentions_bot();
-        message.kind == KIND_STOP || (is_addressed && is_stop_word(self.words.as_deref(), &message))
+        let is_word = is_addressed && is_stop_word(self.words.as_deref(), &message);
+        if gathered.is_none() && (message.kind == KIND_STOP || is_word) {
+            self.tickets.insert(ticket, message);
+        } else if !message.kind.starts_with(OWN_KINDS) {
+            self.inputs.insert(ticket);
+        }
     }
 }
 
@@ -101,9 +110,7 @@ impl StopSignal<'_> {
             }
             for (ticket, record) in page {
                 found.read_to = found.read_to.max(Some(ticket));
-                if found.is_stop(&record) && !found.tickets.contains(&ticket) {
-                    found.tickets.push(ticket);
-                }
+                found.classify(ticket, &record);
             }
         }
     }
@@ -157,16 +164,29 @@ impl StopSignal<'_> {
         *self.found.lock() = Found::default();
     }
 
-    /// Returns the writes that remove this turn's stops.
+    /// Returns the writes that remove this turn's stops, or leave them to the messages before them.
     pub(super) async fn consume(self) -> Vec<Op> {
         if !self.found.lock().is_watched {
             return Vec::new();
         }
-        // A stop that came just too late must not stop the answer to a message that waits before it.
+        // A stop that came just too late must not answer a question.
         if let Err(error) = Box::pin(self.find_stops()).await {
             tracing::debug!(chat = %self.turn.key(), %error, "failed to look for further stops");
         }
-        let tickets = std::mem::take(&mut self.found.lock().tickets);
-        tickets.into_iter().map(Op::consume).collect()
+        let Found { tickets, inputs, .. } = &mut *self.found.lock();
+        let first_input = inputs.iter().copied().find(|input| !tickets.contains_key(input));
+        let write = |(ticket, message): (TicketId, Message)| {
+            // Unlike a word, a press of the button never reaches a route or a question.
+            match serde_json::to_vec(&Message { kind: KIND_STOP.into(), ..message }) {
+                Ok(body)
+                    if first_input.is_some_and(|input| input < ticket)
+                        && body.len() <= VALUE_BYTES_MAX =>
+                {
+                    Op::amend(ticket, body)
+                }
+                _ => Op::consume(ticket),
+            }
+        };
+        std::mem::take(tickets).into_iter().map(write).collect()
     }
 }

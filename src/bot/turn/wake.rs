@@ -9,11 +9,13 @@ use serde_json::Value;
 
 use super::replay::Restored;
 use super::state::{End, Exit, OpenConversation, TurnRun};
-use super::stored::rewrite;
+use super::stored::{reload, rewrite};
 use super::{give_on, handoff, hold, late};
 use crate::bot::context::Ctx;
 use crate::bot::conversation::checkpoint::Checkpoint;
+use crate::bot::conversation::flow::FlowOptions;
 use crate::bot::conversation::log::{PENDING_BYTES_MAX, Signal, json_of};
+use crate::bot::conversation::position::HANDLER_FLOW;
 use crate::bot::conversation::timeouts::Due;
 use crate::bot::delivery::record::SentSignal;
 use crate::bot::error::{RuntimeError, SignalError};
@@ -97,7 +99,15 @@ async fn fire(run: &TurnRun, found: OpenConversation, ctx: &mut Ctx) -> End {
     let now_ms = run.runtime.store.now_ms().max(due_ms.unwrap_or_default());
     match found {
         OpenConversation::Memory(live) if live.deadline_ms().is_some() => {
-            run.act_on(live.core.due_by_deadline(now_ms), live).await
+            let due = live.core.due_by_deadline(now_ms);
+            if due == Due::Over && may_be_removed(&live.flow.options(&live.core)) {
+                match reload(&run.scope).await {
+                    Ok(Some(stored)) => return fire_stored(run, stored, now_ms, ctx).await,
+                    Ok(None) => {}
+                    Err(end) => return end,
+                }
+            }
+            run.act_on(due, live).await
         }
         OpenConversation::Stored(stored) if was_woken_by_this(run, &stored) => {
             continue_stored(run, *stored, ctx).await
@@ -107,10 +117,17 @@ async fn fire(run: &TurnRun, found: OpenConversation, ctx: &mut Ctx) -> End {
     }
 }
 
+/// Returns `true` if a handler no longer declares the timeout that is due. Only a replay shows whether it still has
+/// the conversation.
+fn may_be_removed(options: &FlowOptions) -> bool {
+    options.name == HANDLER_FLOW && options.timeout.is_none()
+}
+
 async fn fire_stored(run: &TurnRun, mut stored: Checkpoint, now_ms: u64, ctx: &mut Ctx) -> End {
     let timeouts = stored.open_wait().and_then(|wait| wait.timeouts.as_mut());
     let due = timeouts.map_or(Due::Nothing, |timeouts| timeouts.take_due(now_ms));
     let needs_code = due == Due::Resume
+        || may_be_removed(&run.options_of(&stored))
         || stored.wait().is_some_and(|wait| wait.cleans_up)
         || (run.must_hold(&stored) && run.revive(&stored, ctx).is_err());
     let last_words = match due {

@@ -31,7 +31,7 @@ pub(crate) enum Op {
     /// `None` only checks for a stop, and does not count as progress.
     StreamDelta(Option<String>),
     /// The stream's data, or the text of its error.
-    StreamEnd(Result<Option<Value>, String>),
+    StreamEnd(Result<Option<Value>, Failure>),
     /// The flag lets the conversation run cleanup code if it ends during the wait.
     Wait(Wait, bool),
 }
@@ -98,6 +98,8 @@ pub(crate) struct OnceBegin {
     pub(crate) about: Option<Value>,
     pub(crate) at_most_once: bool,
     pub(crate) lane: Option<String>,
+    /// The lanes whose failed calls are concurrent with this one.
+    pub(crate) siblings: Vec<String>,
     /// Whether the handler can let its other tasks go first.
     pub(crate) may_defer: bool,
     /// Whether the author's code requested the call after it had received the latest error of a call.
@@ -173,13 +175,15 @@ const OPS: &[(&str, &[&str], Reader)] = &[
     ("hand_back", &["chat"], |op| Ok(Action::HandBack(op.required("chat", chat)?).into())),
     (
         "once_begin",
-        &["name", "about", "at_most_once", "lane", "may_defer", "after_failure"],
+        &["name", "about", "at_most_once", "lane", "siblings", "may_defer", "after_failure"],
         once_begin,
     ),
     ("once_end", &["value", "error", "error_data", "exact", "effect"], once_end),
     ("stream_begin", &["name", "about", "plain", "idle_timeout_ms", "timeout_ms"], stream_begin),
     ("stream_delta", &["text", "poll"], stream_delta),
-    ("stream_end", &["data", "error"], |op| Ok(Op::StreamEnd(stream_end(op)?))),
+    ("stream_end", &["data", "error", "error_data", "exact"], |op| {
+        Ok(Op::StreamEnd(stream_end(op)?))
+    }),
     ("is_stopped", &[], |_| Ok(Op::Query(Query::IsStopped))),
     ("history", &[], |_| Ok(Op::Query(Query::History))),
     ("add_to_history", &["kind", "id", "data"], add_to_history),
@@ -264,9 +268,9 @@ fn about(op: &mut Object) -> Read<Option<Value>> {
     op.optional("about", |about| about.data(ABOUT_BYTES_MAX))
 }
 
-fn stream_end(op: &mut Object) -> Read<Result<Option<Value>, String>> {
+fn stream_end(op: &mut Object) -> Read<Result<Option<Value>, Failure>> {
     match op.optional("error", Field::text)? {
-        Some(error) => Ok(Err(crate::types::excerpt(error))),
+        Some(error) => Ok(Err(failure(op, crate::types::excerpt(error))?)),
         None => Ok(Ok(op.data("data", VALUE_BYTES_MAX)?)),
     }
 }
@@ -277,6 +281,7 @@ fn once_begin(op: &mut Object) -> Read<Op> {
         about: about(op)?,
         at_most_once: flag(op, "at_most_once")?,
         lane: op.optional("lane", name)?,
+        siblings: op.optional("siblings", |all| all.list(name))?.unwrap_or_default(),
         may_defer: flag(op, "may_defer")?,
         after_failure: flag(op, "after_failure")?,
     }))
@@ -302,9 +307,13 @@ fn once_end(op: &mut Object) -> Read<Op> {
         message.starts_with("NoRetry: cannot record the result").then_some(Effect::Complete);
     let effect =
         op.optional("effect", |effect| effect.one_of(&effects))?.or(implied).unwrap_or_default();
+    Ok(Op::OnceEnd(Err(Failure { effect, ..failure(op, message)? })))
+}
+
+fn failure(op: &mut Object, message: String) -> Read<Failure> {
     let data = op.data("error_data", DATA_BYTES_MAX).ok().flatten();
     let is_exact = flag(op, "exact")? && data.is_some();
-    Ok(Op::OnceEnd(Err(Failure { message, data: data.into(), is_exact, effect })))
+    Ok(Failure { message, data: data.into(), is_exact, ..Failure::default() })
 }
 
 fn stream_begin(op: &mut Object) -> Read<Op> {

@@ -178,7 +178,7 @@ async fn gm3_the_mention_route_comes_after_all_others_except_any() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn gm3_a_batch_has_the_addressed_messages_and_a_retry_gets_the_same_texts() {
+async fn gm3_a_batch_has_a_mention_with_its_follow_ups_and_a_retry_gets_the_same_texts() {
     let cluster = Cluster::new();
     let route = Route::Any.gather(Duration::from_secs(1));
     let builder = Bot::builder().require_mention().on(route, async |ctx| {
@@ -186,7 +186,9 @@ async fn gm3_a_batch_has_the_addressed_messages_and_a_retry_gets_the_same_texts(
     });
     let a = cluster.start(builder).await;
     let ann = a.provider.participant("room", "ann");
-    ann.mentions("one").await.mentions("two").await.says("chatter").await.mentions("three").await;
+    ann.mentions("one").await.says("two").await.says("@bob hi").await.mentions("three").await;
+    cluster.pass(5).await;
+    ann.says("chatter").await;
     cluster.pass(5).await;
     assert_eq!(ann.heard_texts(), ["echo one\ntwo", "echo three"]);
 }
@@ -203,6 +205,9 @@ async fn gm1_the_mention_in_a_caption_counts_for_the_rest_of_its_album() {
     let ann = a.provider.participant("room", "ann");
     let items = [("a", "@bot compare"), ("a", ""), ("a", ""), ("b", "holiday"), ("b", "")];
     for (id, (album, caption)) in items.into_iter().enumerate() {
+        if caption == "holiday" {
+            cluster.pass(5).await;
+        }
         let mut item = Message::text(id.to_string(), ann.chat().clone(), caption);
         item.extra = json!({ "album": album });
         let item = item.with_received(&Received::File(File::new(MediaKind::Photo, "f")));

@@ -51,7 +51,7 @@ async fn interpret(c: &mut Convo<()>, world: Shared) -> Result {
             tokio::time::sleep(Duration::from_millis(3)).await;
         }
         if world.lock().poison.as_ref() == Some(&value) {
-            world.lock().record(Event::Note(format!("The code fails after {value}")));
+            world.lock().record(Event::Poisoned(value));
             return Err(NoRetry::new("a bug").into());
         }
         inputs.push(value.clone());

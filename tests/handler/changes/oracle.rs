@@ -77,6 +77,11 @@ impl Oracle<'_> {
                 self.check_key(at, charge)?;
                 require(self.is_visible(at, charge), "rule 2: a started call is forgotten")
             }
+            Event::Routed(text) => {
+                let is_answer =
+                    |event: &Event| matches!(event, Event::Poisoned(one) if one == text);
+                require(!self.events().any(is_answer), "rule 1: a retried answer reaches a route")
+            }
             Event::SignalRejectedDuringCall => Err("rule 3: a signal during a call is rejected"),
             Event::Held => {
                 let is_cause = |event: &Event| match event {

@@ -89,11 +89,12 @@ pub(super) enum Edit {
     Reorder,
     ReorderItems,
     RenameCall,
+    RenameAndMoveCall,
     RenameConversation,
     RollBack,
 }
 
-pub(super) const EDITS: [Edit; 10] = [
+pub(super) const EDITS: [Edit; 11] = [
     Edit::RewordSafely,
     Edit::Reword,
     Edit::Reprice,
@@ -102,6 +103,7 @@ pub(super) const EDITS: [Edit; 10] = [
     Edit::Reorder,
     Edit::ReorderItems,
     Edit::RenameCall,
+    Edit::RenameAndMoveCall,
     Edit::RenameConversation,
     Edit::RollBack,
 ];
@@ -174,6 +176,10 @@ impl Code {
             Edit::Insert => steps.insert(at, self.new_step()),
             Edit::Remove if steps.len() > 2 => drop(steps.remove(at)),
             Edit::Reorder if at + 1 < steps.len() => steps.swap(at, at + 1),
+            Edit::RenameAndMoveCall => {
+                let renamed = self.revised(steps.remove(at), Edit::RenameCall)?;
+                steps.insert(steps.len().min(at + 1 + self.random.below(3)), renamed);
+            }
             Edit::RenameConversation => name = NAMES[usize::from(name == NAMES[0])],
             Edit::RollBack => return self.versions.iter().nth_back(1).cloned(),
             _ => steps[at] = self.revised(steps[at].clone(), edit)?,
@@ -195,7 +201,7 @@ impl Code {
                 step.text = step.text.replace(&old, &format!("${}", step.price));
             }
             (Edit::ReorderItems, Kind::Call) if step.items.len() > 1 => step.items.reverse(),
-            (Edit::RenameCall, Kind::Call) => step.text.push_str("-new"),
+            (Edit::RenameCall, Kind::Call) => step.text = format!("bill{}", step.revision),
             _ => return None,
         }
         self.steps.push(step.clone());

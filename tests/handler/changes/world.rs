@@ -65,6 +65,8 @@ pub(super) enum Event {
     Asked(usize),
     Reported(Report),
     Routed(String),
+    /// The code has failed after it received this value.
+    Poisoned(String),
     Held,
     Charged(Charge, Response),
     Retried,

@@ -180,9 +180,10 @@ export class Context<S extends object = Record<string, unknown>> {
     source: Source,
     options: StreamOptions<D> = {},
   ): Promise<Streamed<D>> {
-    const known = ['plain', 'about', 'idleTimeoutMs', 'timeoutMs', 'data']
+    const known = ['plain', 'about', 'errors', 'idleTimeoutMs', 'timeoutMs', 'data']
     this.#exchange.warnings.checkOptions('stream', options, known)
-    return this.#turn.call(() => stream(this.#turn, name, source, options))
+    const { failures } = this.#exchange.recorder
+    return this.#turn.call(() => stream(this.#turn, name, source, options, failures))
   }
 
   /** Returns whether the user has stopped this turn or, in a conversation, one of its streams. */

@@ -3,14 +3,17 @@
 import { Buffer } from 'node:buffer'
 import { isDeepStrictEqual } from 'node:util'
 
+import { never } from './call.js'
 import {
   asOperationError,
   describe,
+  MismatchError,
   NoRetryError,
   OperationError,
   RetryAfterError,
 } from './errors.js'
 import { stringify, toJson } from './json.js'
+import type { Link } from './link.js'
 
 /** The node accepts 4 KiB. The rest is for punctuation and class names. */
 const FIELD_BYTES_MAX = 3000
@@ -75,6 +78,11 @@ export class Failures {
     return new Failures([...this.#declared, ...errors], [...this.definite, ...definite])
   }
 
+  /** Returns the classes for a stream, whose errors are never definite. */
+  forStream(errors: readonly ErrorClass[] = []): Failures {
+    return new Failures([...this.#declared, ...errors])
+  }
+
   /** Returns the fields for `once_end`, and the error to throw in this run. */
   record(error: unknown): { fields: object; thrown: unknown } {
     const isDefinite = this.definite.some((one) => error instanceof one)
@@ -97,15 +105,18 @@ export class Failures {
     }
   }
 
-  /** Returns the name of the failure's class if the code no longer declares it. */
-  missingClass({ data: { declared } }: RecordedFailure): string | undefined {
+  /** Throws a recorded failure as its class. Fails the turn if the code no longer declares that. */
+  rethrow(failure: unknown, call: string, turn: Link): Promise<never> {
+    if (!(failure instanceof RecordedFailure)) throw failure
+    const { declared } = failure.data
     const isKnown = [...this.#declared, ...BUILT_IN].some(({ name }) => name === declared)
-    return isKnown ? undefined : declared
-  }
-
-  rebuild(failure: RecordedFailure): unknown {
+    if (declared !== undefined && !isKnown) {
+      const why = `the call "${call}" failed with a ${declared}: declare that class again`
+      turn.fail(why, MismatchError)
+      return never()
+    }
     const error = this.#decode(failure.data)
-    return error === undefined ? failure : asOperationError(error, failure.isRetryable)
+    throw error === undefined ? failure : asOperationError(error, failure.isRetryable)
   }
 
   #decode({ classes, fields, cause, thrown }: Data): unknown {

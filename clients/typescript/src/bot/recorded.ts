@@ -1,8 +1,8 @@
 /** Runs recorded calls, and names their concurrent tasks so that each gets its own result. */
 
 import { never } from './call.js'
-import { describe, MismatchError, OperationError } from './errors.js'
-import { type ErrorClass, type Failures, RecordedFailure } from './failure.js'
+import { describe, OperationError } from './errors.js'
+import type { ErrorClass, Failures } from './failure.js'
 import { sortKeys, toJson } from './json.js'
 import { type Origin, origin } from './stack.js'
 import { type CallInfo, encodeAbout } from './stream.js'
@@ -32,6 +32,16 @@ type Begun =
 
 const DEFERRED = Symbol('deferred')
 
+/** Returns the lanes of the failed calls in other branches of a `Promise.all`. */
+function siblingsOf(lane: string, outcomes: Map<string, boolean>): string[] | undefined {
+  // A lane that is used again can belong to a second round, which retries the failed items.
+  if (lane === '' || outcomes.get(lane) === false) return undefined
+  const contains = (outer: string, inner: string): boolean => `${inner}.`.startsWith(`${outer}.`)
+  const failed = [...outcomes.keys()].filter((other) => other !== '' && outcomes.get(other))
+  const siblings = failed.filter((other) => !contains(lane, other) && !contains(other, lane))
+  return siblings.length > 0 ? siblings : undefined
+}
+
 export class Recorder {
   /** The lane and name of each unfinished call that has no `about`. */
   readonly #open = new Set<string>()
@@ -39,10 +49,12 @@ export class Recorder {
   readonly #initial = new Set<string>()
   /** The number of calls that have failed in this run, including replayed ones. */
   #failed = 0
+  /** For each name: whether the latest call of each lane has failed. */
+  readonly #outcomes = new Map<string, Map<string, boolean>>()
 
   constructor(
     private readonly turn: Turn,
-    private readonly failures: Failures,
+    readonly failures: Failures,
     private readonly warnings: Warnings,
   ) {}
 
@@ -50,12 +62,12 @@ export class Recorder {
     const { turn } = this
     this.warnings.checkOptions('once', options, ['about', 'errors', 'definite'])
     // Stack traces are slow, and a call that was recorded without a lane needs none.
-    const hasLane = options.about === undefined &&
-      !(turn.isIdle && turn.transcript.isNext('once_begin', { name }))
+    const hasLane = !(turn.isIdle && this.#isNext(name, options.about))
     const callerLane = hasLane ? origin().lane : ''
     let [lane, id, isInitial] = ['', '', false]
     const onOrigin = (awaited: Origin): void => {
       lane = awaited.lane || callerLane
+      if (options.about !== undefined) return
       id = `${lane} ${name}`
       isInitial = lane !== callerLane
       // A pool's workers start their items in a fixed order, but any worker can get any item.
@@ -70,6 +82,8 @@ export class Recorder {
       this.#open.add(id)
     }
     const knownFailures = this.#failed
+    const outcomes = this.#outcomes.get(name) ?? new Map<string, boolean>()
+    this.#outcomes.set(name, outcomes)
     const call = turn.call(async (stepAside) => {
       try {
         const failures = this.failures.with(options.errors, options.definite)
@@ -77,15 +91,20 @@ export class Recorder {
         for (let deferrals = 0;; deferrals += 1) {
           const hints = {
             lane: lane || undefined,
+            siblings: siblingsOf(lane, outcomes),
             may_defer: deferrals < DEFERRALS_MAX,
             after_failure: (knownFailures > 0 && knownFailures === this.#failed) || undefined,
           }
           const value = await this.run({ ...fields, ...(turn.hasMinor1 && hints) }, work, failures)
           if (isInitial) this.#initial.add(id)
-          if (value !== DEFERRED) return value
+          if (value !== DEFERRED) {
+            outcomes.set(lane, false)
+            return value
+          }
           await stepAside(DEFER_MS)
         }
       } catch (error) {
+        outcomes.set(lane, true)
         this.#failed += 1
         throw error
       } finally {
@@ -96,6 +115,15 @@ export class Recorder {
     return call
   }
 
+  #isNext(name: string, about: unknown): boolean {
+    try {
+      return this.turn.transcript.isNext('once_begin', { name, about: encodeAbout(about) })
+    } catch {
+      // The call itself reports an invalid input.
+      return false
+    }
+  }
+
   /** Makes or replays a recorded call as a part of the current call. */
   async run(begin: Fields, work: Work, failures = this.failures): Promise<unknown> {
     const { turn } = this
@@ -103,12 +131,7 @@ export class Recorder {
     try {
       begun = await turn.send<Begun>('once_begin', begin)
     } catch (error) {
-      if (!(error instanceof RecordedFailure)) throw error
-      const missing = failures.missingClass(error)
-      if (missing === undefined) throw failures.rebuild(error)
-      const why = `the call "${begin['name']}" failed with a ${missing}: declare that class again`
-      turn.fail(why, MismatchError)
-      return never()
+      return failures.rethrow(error, String(begin['name']), turn)
     }
     if (begun.status === 'recorded') return begun.value ?? null
     if (begun.status !== 'run') return begun.status === 'deferred' ? DEFERRED : undefined

@@ -12,7 +12,7 @@ interface Frame {
 export interface Origin {
   /** The task's index in each enclosing `Promise.all`, such as `0.2`. It is empty outside one. */
   readonly lane: string
-  readonly isInAny: boolean
+  readonly isInRace: boolean
   /** Whether the handler awaits this code, or `undefined` if the runtime does not show that. */
   readonly isAttached: boolean | undefined
 }
@@ -22,6 +22,31 @@ export const { botmeshRoot } = {
   async botmeshRoot<T>(work: () => T | PromiseLike<T>): Promise<T> {
     return await work()
   },
+}
+
+const { botmeshRace } = {
+  async botmeshRace(winner: Promise<unknown>): Promise<unknown> {
+    return await winner
+  },
+}
+
+const nativeRace = Promise.race
+let watchers = 0
+
+function watchedRace(this: PromiseConstructor, entrants: unknown[]): Promise<unknown> {
+  const winner = nativeRace.call(this, entrants)
+  return this === Promise ? botmeshRace(winner) : winner
+}
+
+/** Gives `Promise.race` a stack frame while `work` runs. V8 has frames only for the other combinators. */
+export async function watchRaces(work: () => Promise<void>): Promise<void> {
+  if (Promise.race === nativeRace) Reflect.set(Promise, 'race', watchedRace)
+  watchers += 1
+  try {
+    await work()
+  } finally {
+    if (--watchers === 0 && Promise.race === watchedRace) Reflect.set(Promise, 'race', nativeRace)
+  }
 }
 
 function frames(limit: number): Frame[] {
@@ -37,11 +62,12 @@ function frames(limit: number): Frame[] {
 export function origin(): Origin {
   const all = frames(FRAMES_MAX)
   const root = all.findIndex((frame) => frame.getFunctionName() === 'botmeshRoot')
-  const tasks = all.slice(0, root < 0 ? undefined : root)
-    .filter((frame) => typeof frame.getPromiseIndex?.() === 'number')
+  const own = all.slice(0, root < 0 ? undefined : root)
+  const tasks = own.filter((frame) => typeof frame.getPromiseIndex?.() === 'number')
   return {
     lane: tasks.map((frame) => frame.getPromiseIndex?.()).reverse().join('.'),
-    isInAny: tasks.some((frame) => frame.getFunctionName() === 'any'),
+    isInRace: tasks.some((frame) => frame.getFunctionName() === 'any') ||
+      own.some((frame) => frame.getFunctionName() === 'botmeshRace'),
     isAttached: all.length === 0 || 'bun' in process.versions ? undefined : root >= 0,
   }
 }

@@ -1,6 +1,7 @@
 /** Forwards the pieces of a streamed answer to the node, and cancels their source after a stop. */
 
 import { describe, milliseconds } from './errors.js'
+import type { ErrorClass, Failures } from './failure.js'
 import { type AsJson, toJson } from './json.js'
 import type { Turn } from './turn.js'
 
@@ -26,6 +27,8 @@ export interface StreamOptions<D> {
   plain?: boolean
   /** The call's input. The call fails if a later run passes a different one. */
   about?: unknown
+  /** The error classes that a replay rebuilds, in addition to the built-in ones and the bot's. */
+  errors?: readonly ErrorClass[]
   /** The longest wait for the next piece. Defaults to the bot's `timeoutMs`. */
   idleTimeoutMs?: number
   /** The longest duration of the whole stream. Defaults to 10 minutes. */
@@ -99,7 +102,9 @@ export async function stream<D>(
   name: string,
   source: Source,
   options: StreamOptions<D>,
+  declared: Failures,
 ): Promise<Streamed<D>> {
+  const failures = declared.forStream(options.errors)
   type Begun = { status: 'run'; key: string } | ({ status: 'recorded' } & Streamed<D>)
   const result = ({ text, data, stopped }: Streamed<D>): Streamed<D> => ({
     text,
@@ -112,7 +117,7 @@ export async function stream<D>(
     about: encodeAbout(options.about),
     idle_timeout_ms: milliseconds(options.idleTimeoutMs, 'idleTimeoutMs'),
     timeout_ms: milliseconds(options.timeoutMs, 'timeoutMs'),
-  })
+  }).catch((error) => failures.rethrow(error, name, turn))
   if (begun.status === 'recorded') return result(begun)
 
   const end = await forward(turn, source, begun.key)
@@ -123,8 +128,10 @@ export async function stream<D>(
       data = toJson(await turn.callback(options.data), `the data of "${name}"`, true)
     }
   } catch (error) {
-    await turn.send('stream_end', { error: describe(error) })
-    throw error
+    const { fields, thrown } = failures.record(error)
+    const details = turn.hasMinor1 && { ...fields, effect: undefined }
+    await turn.send('stream_end', { error: describe(error), ...details })
+    throw thrown
   }
   return result(await turn.send<Streamed<D>>('stream_end', { data }))
 }

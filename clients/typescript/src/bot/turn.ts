@@ -7,7 +7,7 @@ import { Call, never, Queue } from './call.js'
 import { NoRetryError, TurnEndedError } from './errors.js'
 import { Link } from './link.js'
 import type { TurnRequest } from './request.js'
-import { botmeshRoot, type Origin, origin } from './stack.js'
+import { botmeshRoot, type Origin, origin, watchRaces } from './stack.js'
 
 /** The number of unfinished calls that a turn can have. */
 const PENDING_MAX = 1000
@@ -48,6 +48,7 @@ export class Turn extends Link {
   readonly #unawaited: Task[] = []
   /** The lanes in which the handler is known to await a wait. */
   readonly #waitingLanes = new Set<string>()
+  readonly #canWait: boolean
   #failures: { call: Call<unknown>; error: unknown }[] = []
   #lateCalls = 0
   #hasReturned = false
@@ -55,6 +56,7 @@ export class Turn extends Link {
 
   constructor(request: TurnRequest, private readonly report: (error: unknown) => void) {
     super(request)
+    this.#canWait = Boolean(request.conversation)
   }
 
   get isIdle(): boolean {
@@ -64,17 +66,19 @@ export class Turn extends Link {
   /** Runs the handler until it and all its calls have finished, or until the turn ends. */
   async run<T>(handler: () => T | PromiseLike<T>): Promise<T | undefined> {
     const outcome: { value?: T; error?: unknown } = {}
-    await new Promise<void>((resolve) => {
-      this.onEnd = resolve
-      if (this.ending !== undefined) return resolve()
-      void botmeshRoot(handler).then((value) => void (outcome.value = value), (error) => {
-        outcome.error = error
-        this.excuseQuestions()
-      }).then(() => {
-        this.#hasReturned = true
-        this.#finishIfIdle()
+    const finish = (): Promise<void> =>
+      new Promise((resolve) => {
+        this.onEnd = resolve
+        if (this.ending !== undefined) return resolve()
+        void botmeshRoot(handler).then((value) => void (outcome.value = value), (error) => {
+          outcome.error = error
+          this.excuseQuestions()
+        }).then(() => {
+          this.#hasReturned = true
+          this.#finishIfIdle()
+        })
       })
-    })
+    await (this.#canWait ? watchRaces(finish) : finish())
     if (this.ending instanceof Error) throw this.ending
     if ('error' in outcome) throw outcome.error
     const unnoticed = this.#failures.find(({ call }) => !call.isAwaited)
@@ -170,8 +174,8 @@ export class Turn extends Link {
   }
 
   /** Finds a race of async functions: only in a race does one lane await two waits at once. */
-  #rejectRace({ lane, isInAny, isAttached }: Origin): void {
-    if (isInAny || (isAttached && this.#waitingLanes.has(lane))) this.fail(RACE)
+  #rejectRace({ lane, isInRace, isAttached }: Origin): void {
+    if (isInRace || (isAttached && this.#waitingLanes.has(lane))) this.fail(RACE)
     if (isAttached) this.#waitingLanes.add(lane)
   }
 

@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use super::previews;
 use super::reader::{Limits, Open, Text};
+use crate::bot::calls::failure::ErrorType;
 use crate::bot::calls::run::{Perform, Request, Run};
 use crate::bot::calls::{Call, CallError};
 use crate::bot::delivery::tags::{STREAM_PREFIX, digest};
@@ -56,12 +57,13 @@ pub(super) struct Answer<'c> {
     pub(super) limits: Limits,
     pub(super) open: Open<'c>,
     pub(super) data: Option<Data<'c>>,
+    pub(super) errors: Vec<ErrorType>,
 }
 
 impl Answer<'_> {
     pub(super) async fn run(self, source: Source) -> Result<Recorded> {
         let (scope, is_silent, is_markdown) = (&*source.scope, source.is_silent, self.is_markdown);
-        let (name, about) = (self.name.clone(), self.about.clone());
+        let (name, about, errors) = (self.name.clone(), self.about.clone(), self.errors.clone());
         let may_share_commit =
             !is_silent && source.run.is_recorded && scope.services().mode.is_journaled();
         let (mut committing, mut permit, mut is_sent) = (None, None, false);
@@ -84,8 +86,9 @@ impl Answer<'_> {
             })
         });
         let result_type = RESULT_TYPE.to_owned();
-        let request =
+        let mut request =
             Request { about, is_stream: true, ..Request::new(name.clone(), result_type, perform) };
+        request.errors.extend(errors);
         let result = source.run.call(request).await?.unwrap_or_default();
         drop(permit);
         let recorded: Recorded = serde_json::from_str(&result).map_err(|error| {

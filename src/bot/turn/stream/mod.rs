@@ -25,6 +25,7 @@ use serde::de::DeserializeOwned;
 use self::answer::{Answer, Recorded, Source};
 use self::reader::{Limits, Open};
 use super::scope::Scope;
+use crate::bot::calls::failure::ErrorType;
 use crate::bot::calls::once::{check_name, encode, input_digest};
 use crate::bot::calls::{Call, CallError};
 use crate::bot::conversation::convo::Convo;
@@ -96,7 +97,15 @@ impl<'c> Streaming<'c> {
             })
         });
         let (source, limits) = (check_name(&name).and(source), Limits::default());
-        let answer = Answer { name, about: None, is_markdown: true, limits, open, data: None };
+        let answer = Answer {
+            name,
+            about: None,
+            is_markdown: true,
+            limits,
+            open,
+            data: None,
+            errors: Vec::new(),
+        };
         Self { source, answer, output: |recorded| Ok(recorded.text) }
     }
 
@@ -150,6 +159,16 @@ impl<O> Streaming<'_, O> {
             Ok(about) => self.answer.about = Some(about),
             Err(error) => self.source = Err(error),
         }
+        self
+    }
+
+    /// Declares an error type of the closure or of the items, so that a replay returns the same
+    /// error. See [`Once::error`](crate::bot::Once::error).
+    pub fn error<E>(mut self) -> Self
+    where
+        E: std::error::Error + Serialize + DeserializeOwned + Send + Sync + 'static,
+    {
+        self.answer.errors.push(ErrorType::declared::<E, false>());
         self
     }
 

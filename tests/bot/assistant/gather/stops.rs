@@ -104,12 +104,12 @@ async fn ag5_a_remote_bot_gathers_and_is_stopped_through_another_node() {
     b.says("1").await;
     a.says("2").await;
     b.says("stop").await;
-    hear_all(a, &["about long", "Stopped.", "about 1+2"]).await;
-    assert_eq!(probe.seen(), ["long", "1+2"]);
+    hear_all(a, &["about long", "Stopped.", "Stopped."]).await;
+    assert_eq!(probe.seen(), ["long"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn ag6_stops_are_consumed_and_the_messages_around_them_are_answered() {
+async fn ag6_a_stop_applies_to_the_waiting_messages_before_it_but_not_to_later_ones() {
     let world = World::new();
     let a = world.start(assistant).await;
     world.probe.hold(true);
@@ -118,8 +118,10 @@ async fn ag6_stops_are_consumed_and_the_messages_around_them_are_answered() {
     say_all(&a.ann, &["1", "stop", "stop it now"]).await;
     a.ann.presses_stop().await.presses_stop().await.says("2").await;
     world.probe.hold(false);
-    hear_all(&a.ann, &["Refunded.", "Stopped.", "about 1+stop it now+2"]).await;
-    assert_eq!(world.probe.seen(), ["called", "1+stop it now+2"]);
+    hear_all(&a.ann, &["Refunded.", "Stopped.", "Stopped.", "Stopped.", "about 2"]).await;
+    assert_eq!(world.probe.seen(), ["called", "2"]);
+    let history = a.bot.handle().history(a.ann.chat()).await.unwrap();
+    assert!(history.iter().any(|one| one.text == "1"));
 }
 
 #[tokio::test(start_paused = true)]

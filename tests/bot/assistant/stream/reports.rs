@@ -224,9 +224,9 @@ async fn ag5_a_stop_command_with_the_bots_name_passes_waiting_messages_and_is_no
     a.ann.says("wait").await.says("/stop@shop_bot").await;
     pass(2 * TICK).await;
     assert!(response.0.is_closed(), "the stop does not wait for the quiet period");
-    world.model.called().await.write("Yes?");
-    world.ends_with(&["Half", "Yes?"]).await;
-    assert_eq!(a.history_texts().await, ["hi", "Half", "wait", "Yes?"]);
+    world.ends_with(&["Half"]).await;
+    assert_eq!(a.history_texts().await, ["hi", "Half", "wait"]);
+    assert_eq!(world.model.calls(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use botmesh::bot::{BoxError, Convo, ConvoError, Event, First, Flow};
+use botmesh::bot::{BoxError, Convo, ConvoError, Event, First, Flow, StreamError};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -231,4 +231,67 @@ async fn ch13_the_limit_is_an_error_that_ends_the_conversation_unless_it_is_caug
     }
     rig.say(&text, &["Full.", "Sorry."]).await;
     rig.say("hello", &["Routed."]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn ch18_a_joined_call_is_not_the_retry_of_its_failed_sibling() {
+    let seen = Keys::default();
+    let bot = || {
+        let seen = seen.clone();
+        bot_with(Flow::from_fn(FLOW, async move |c: &mut Convo<()>| {
+            let (shared, seen) = (&*c, &seen);
+            let charge = |result: Result<u32, Declined>| async move {
+                let call = shared.once("charge", |call| {
+                    seen.lock().push(call.key().to_owned());
+                    std::future::ready(result)
+                });
+                call.await.ok()
+            };
+            let paid = tokio::join!(charge(Err(Declined(51))), charge(Ok(2)));
+            c.ask("Order?").await?;
+            Ok(c.say(format!("{paid:?}")).await?)
+        }))
+    };
+    let mut rig = Rig::start(bot()).await;
+    rig.user().says("start").await;
+    rig.after(1, &["Order?"]).await;
+    rig.deploy(bot()).await;
+    rig.say("yes", &["(None, Some(2))"]).await;
+    assert!(matches!(&seen.lock()[..], [one, other] if one != other));
+}
+
+#[tokio::test(start_paused = true)]
+async fn ch18_calls_that_only_timing_orders_fail_at_once() {
+    let flow = Flow::from_fn(FLOW, async |c: &mut Convo<()>| {
+        let shared = &*c;
+        let price = |delay| async move {
+            tokio::time::sleep(Duration::from_millis(delay)).await;
+            shared.once("price", |_| std::future::pending::<Result<(), BoxError>>()).await
+        };
+        tokio::try_join!(price(0), price(3)).map(drop)
+    });
+    let mut rig = Rig::start(bot_with(flow)).await;
+    rig.user().says("start").await;
+    let ended = "We had to end this conversation. Please contact us before you try again.";
+    rig.after(3, &[ended]).await;
+    assert!(matches!(&rig.errors()[..], [error] if error.contains("own name or `about`")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn ch7_the_error_of_a_stream_is_rebuilt() {
+    let bot = || {
+        bot_with(Flow::from_fn(FLOW, async |c: &mut Convo<()>| {
+            let items = futures_util::stream::iter([Ok(" ".to_owned()), Err(Declined(51))]);
+            let stream = c.stream("answer", |_| std::future::ready(Ok::<_, BoxError>(items)));
+            let error = stream.error::<Declined>().await.unwrap_err().downcast()?;
+            let StreamError::Failed { partial, source, .. } = *error else { return Ok(()) };
+            let seen = format!("{partial:?} {:?}", source.downcast_ref::<Declined>());
+            c.ask("Again?").await?;
+            Ok(c.say(seen).await?)
+        }))
+    };
+    let mut rig = Rig::start(bot()).await;
+    rig.say("start", &["Again?"]).await;
+    rig.deploy(bot()).await;
+    rig.say("no", &[r#"" " Some(Declined(51))"#]).await;
 }

@@ -245,3 +245,55 @@ async fn ch10_a_hold_keeps_the_order_of_an_answer_and_a_signal() {
     rig.deploy(bot()).await;
     rig.after(3, &[r#"Answer("no") 7"#]).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn ch2_a_call_that_is_renamed_and_moved_past_the_question_is_not_made_again() {
+    let (mut rig, bank) = ordering().await;
+    rig.say("2", &["Street?"]).await;
+    let shared = bank.clone();
+    let moved = Flow::from_fn(FLOW, async move |c: &mut Convo<()>| {
+        let count: u32 = c.ask(OLD.question).number().await?;
+        c.ask("Street?").await?;
+        shared.charge(c, "bill", count * 11).await.map(drop)
+    });
+    rig.deploy(bot_with(moved)).await;
+    rig.say("Main St", &[]).await;
+    rig.after(3, &[HELD]).await;
+    rig.deploy(shop(OLD, &bank)).await;
+    rig.after(10, &["Tip?"]).await;
+    assert_eq!(bank.charged(), [20]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn ch8_a_retry_in_a_loop_or_after_a_sleep_does_not_charge_another_price() {
+    for seconds in [0, 1, 20] {
+        let bank = Bank::default();
+        let shared = bank.clone();
+        let flow = Flow::from_fn(FLOW, async move |c: &mut Convo<()>| {
+            for price in [10, 11] {
+                if shared.charge(c, "charge", price).await.is_err() && seconds > 0 {
+                    c.sleep(seconds * SECOND).await?;
+                }
+            }
+            Ok(())
+        });
+        bank.fail_at("charge");
+        let mut rig = Rig::start(bot_with(flow)).await;
+        rig.user().says("start").await;
+        rig.after(30, &[HELD]).await;
+        assert_eq!(bank.charged(), [10]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ch1_a_retried_answer_does_not_reach_the_routes() {
+    let (mut rig, bank) = ordering().await;
+    bank.fail_at("before");
+    rig.say("200", &[]).await;
+    rig.say("cancel", &["Canceled."]).await;
+    for _ in 0..2 {
+        rig.retry_dead_letter().await;
+        rig.after(1, &[]).await;
+    }
+    assert!(rig.errors().last().unwrap().contains("no longer open"));
+}
