@@ -15,7 +15,7 @@ groups:
           summary: "The platform rejects the credentials of {{ $labels.provider }}"
           description: >-
             The token was probably revoked or has expired. Problems in the console gives the details.
-            Set a new token on every node, and restart the nodes one by one.
+            Set a new token on every node. Unless it is in a token file, restart the nodes one by one.
           runbook: docs/operate/alerts.md#botmeshplatformunauthorized
 
       - alert: BotmeshProviderDisconnected
@@ -28,6 +28,17 @@ groups:
           description: >-
             The bot receives no messages from this platform. Problems in the console gives the reason.
           runbook: docs/operate/alerts.md#botmeshproviderdisconnected
+
+      - alert: BotmeshProviderFailing
+        expr: botmesh_provider_working == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot use {{ $labels.provider }}"
+          description: >-
+            The node cannot reach the platform, or its credentials are rejected. `botmesh status` gives the reason.
+          runbook: docs/operate/alerts.md#botmeshproviderfailing
 
       # Short rate limits are normal, so this alert also requires a late reply.
       - alert: BotmeshRateLimited
@@ -98,16 +109,26 @@ groups:
           runbook: docs/operate/alerts.md#botmeshhandlerfailing
 
       - alert: BotmeshHandlerUnreachable
-        expr: botmesh_handler_reachable == 0
+        expr: botmesh_handler_working == 0 or botmesh_handler_reachable == 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} cannot reach its HTTP handler"
+          summary: "The handler of {{ $labels.instance }} does not work"
           description: >-
-            Messages wait until the handler responds again. Check the handler's process. The node's log gives the
-            reason.
+            Messages move to a node whose handler works, or wait for one. `botmesh status` gives the reason.
           runbook: docs/operate/alerts.md#botmeshhandlerunreachable
+
+      - alert: BotmeshServiceDown
+        expr: botmesh_services_down > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The handler of {{ $labels.instance }} reports an outage of a service"
+          description: >-
+            Messages that need the service wait. `botmesh status` names the service and the error.
+          runbook: docs/operate/alerts.md#botmeshservicedown
 
       # The window keeps the alert firing when the step timeout cancels the call and its retry starts from zero.
       - alert: BotmeshRecordedCallStuck

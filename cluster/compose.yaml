@@ -30,6 +30,8 @@ x-settings: &settings
   BOTMESH_WEBCHAT: ${BOTMESH_WEBCHAT:-signed}
   BOTMESH_WEBHOOK_REPLIES: ${BOTMESH_WEBHOOK_REPLIES:-signed}
   BOTMESH_DEMO_WEBHOOK: ${BOTMESH_DEMO_WEBHOOK:-false}
+  # To limit new chat page identities per address, list all proxies in front of the nodes.
+  # BOTMESH_TRUSTED_PROXIES: 172.16.0.0/12
 
 services:
   n1:

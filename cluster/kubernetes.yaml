@@ -89,9 +89,18 @@ spec:
             - {name: BOTMESH_WEBCHAT, value: signed}
             - {name: BOTMESH_WEBHOOK_REPLIES, value: signed}
             - {name: BOTMESH_DEMO_WEBHOOK, value: "false"}
+            # To limit new chat page identities per address, list all proxies in front of the nodes.
+            # - {name: BOTMESH_TRUSTED_PROXIES, value: 10.0.0.0/8}
           ports:
             - {name: public, containerPort: 8101}
             - {name: cluster, containerPort: 9101}
+          # Stop a rollout at a pod whose handler or providers do not work. The pod still votes, so it gets an hour
+          # before it is restarted.
+          startupProbe:
+            httpGet: {path: /deployz, port: cluster}
+            periodSeconds: 2
+            timeoutSeconds: 10
+            failureThreshold: 1800
           # Restart only an unresponsive process. A node that is not ready may be waiting for the others.
           livenessProbe:
             httpGet: {path: /livez, port: cluster}
@@ -105,7 +114,7 @@ spec:
           lifecycle:
             preStop:
               exec:
-                command: [bot, drain, --notice, 5s, --wait, 25s]
+                command: [bot, drain, --ignore-broken, --notice, 5s, --wait, 25s]
           resources:
             requests: {cpu: 250m, memory: 256Mi}
             limits: {memory: 1Gi}

@@ -9,12 +9,13 @@ use super::backup::{BackupArgs, RecoverArgs, RestoreArgs};
 use super::bench::args::Measurement;
 use super::console::ConsoleArgs;
 use super::conversation::ConversationVerb;
+use super::dead::Dead;
 use super::deploy::Deploy;
 use super::encryption::CertificatesArgs;
 use super::failure::Failure;
 use super::node_args::{CallArgs, HandlerArgs, LeaveArgs, RunArgs, TuningArgs};
 use super::nodes::{DrainArgs, ReplaceArgs};
-use super::operate::{CanStopArgs, ChatArgs, ChatVerb, Dead, TopArgs};
+use super::operate::{CanStopArgs, ChatArgs, ChatVerb, TopArgs};
 use super::upgrade::Upgrade;
 use crate::config::Layers;
 
@@ -82,7 +83,7 @@ pub(crate) enum Verb {
     /// List, end or restart open conversations, and show their leftovers
     #[command(subcommand)]
     Conversation(ConversationVerb),
-    /// Check new code against the open conversations before you deploy it
+    /// Check new code before you deploy it, or wait until a deployed node works
     #[command(subcommand)]
     Deploy(Deploy),
     /// Check whether a node can be stopped safely (exit code 0 if so, otherwise 6)
@@ -241,6 +242,14 @@ impl Cli {
             Verb::Chat(ChatArgs { what: Some(ChatVerb::Show(args)), .. }) => {
                 args.call.layer(&mut layers)
             }
+            Verb::Chat(ChatArgs {
+                what: Some(ChatVerb::Block(args) | ChatVerb::Unblock(args)),
+                ..
+            }) => args.call.layer(&mut layers),
+            Verb::Chat(ChatArgs { what: Some(ChatVerb::Cancel(args)), .. }) => {
+                args.call.layer(&mut layers)
+            }
+            Verb::Deploy(Deploy::Wait(args)) => args.call.layer(&mut layers),
             Verb::Dead(what) => what.call().layer(&mut layers),
             Verb::Conversation(what) => what.call().layer(&mut layers),
             Verb::Deploy(Deploy::Check(args)) => {

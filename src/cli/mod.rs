@@ -24,12 +24,18 @@ pub(crate) mod backup_schedule;
 pub(crate) mod backup_verify;
 pub(crate) mod banner;
 pub(crate) mod bench;
+pub(crate) mod block;
+pub(crate) mod bot_health;
+pub(crate) mod cancel_turn;
 pub(crate) mod chat;
 pub(crate) mod client;
+pub(crate) mod cluster_health;
 pub(crate) mod config_check;
 pub(crate) mod console;
 pub(crate) mod conversation;
+mod dead;
 pub mod demo;
+pub(crate) mod demo_guard;
 pub(crate) mod deploy;
 pub(crate) mod doctor;
 pub(crate) mod encryption;
@@ -50,6 +56,7 @@ pub(crate) mod output;
 pub(crate) mod pages;
 pub(crate) mod ports;
 pub(crate) mod providers;
+pub(crate) mod public_limits;
 pub(crate) mod public_routes;
 pub(crate) mod run;
 pub(crate) mod secret;
@@ -209,7 +216,7 @@ fn dispatch(
         Verb::YieldLeader(args) => call(client::yield_leader(&settings, args)),
         Verb::Leave(args) => call(client::leave(&settings, args)),
         Verb::Run(_) | Verb::Join(_) => {
-            let flows = providers::adding(providers::of(&layers)?, flows);
+            let flows = providers::adding(providers::watched(&layers)?, flows);
             let _command = program.start_handler(Mode::Node, true)?;
             run::run(&settings, &layers, flows, program)
         }
@@ -224,11 +231,21 @@ fn dispatch(
         Verb::Chat(ChatArgs { what: Some(ChatVerb::Show(args)), .. }) => {
             call(operate::show_chat(&settings, args))
         }
-        Verb::Dead(what) => call(operate::dead(&settings, what)),
+        Verb::Chat(ChatArgs { what: Some(ChatVerb::Block(args)), .. }) => {
+            call(block::set(&settings, args, true))
+        }
+        Verb::Chat(ChatArgs { what: Some(ChatVerb::Unblock(args)), .. }) => {
+            call(block::set(&settings, args, false))
+        }
+        Verb::Chat(ChatArgs { what: Some(ChatVerb::Cancel(args)), .. }) => {
+            call(cancel_turn::cancel(&settings, args))
+        }
+        Verb::Dead(what) => call(dead::dead(&settings, what)),
         Verb::Conversation(what) => call(conversation::run(&settings, what)),
         Verb::Deploy(deploy::Deploy::Check(args)) => {
             deploy::check(&settings, &layers, args, flows, program)
         }
+        Verb::Deploy(deploy::Deploy::Wait(args)) => call(deploy::wait::wait(&settings, args)),
         Verb::CanStop(args) => call(operate::can_stop(&settings, args)),
         Verb::Drain(args) => call(nodes::drain(&settings, args)),
         Verb::Upgrade(upgrade::Upgrade::Finalize(args)) => call(upgrade::finalize(&settings, args)),

@@ -114,6 +114,16 @@ pub(crate) struct TuningArgs {
     webchat_title: Option<String>,
     #[arg(long, value_name = "SIZE")]
     webchat_uploads: Option<String>,
+    #[arg(long, value_name = "SIZE")]
+    webchat_uploads_per_visitor: Option<String>,
+    #[arg(long, value_name = "SIZE")]
+    webchat_uploads_total: Option<String>,
+    #[arg(long, value_name = "RATE")]
+    webchat_identity_limit: Option<String>,
+    #[arg(long, value_name = "NETWORKS")]
+    trusted_proxies: Option<String>,
+    #[arg(long, value_name = "RATE")]
+    chat_rate_limit: Option<String>,
     #[arg(long, value_name = "ORIGINS")]
     webchat_embed: Option<String>,
     #[arg(long, value_name = "MODE")]
@@ -225,6 +235,11 @@ impl TuningArgs {
         layers.flag("webchat", self.webchat.clone());
         layers.flag("webchat_title", self.webchat_title.clone());
         layers.flag("webchat_uploads", self.webchat_uploads.clone());
+        layers.flag("webchat_uploads_per_visitor", self.webchat_uploads_per_visitor.clone());
+        layers.flag("webchat_uploads_total", self.webchat_uploads_total.clone());
+        layers.flag("webchat_identity_limit", self.webchat_identity_limit.clone());
+        layers.flag("trusted_proxies", self.trusted_proxies.clone());
+        layers.flag("chat_rate_limit", self.chat_rate_limit.clone());
         layers.flag("webchat_embed", self.webchat_embed.clone());
         layers.flag("webhook_replies", self.webhook_replies.clone());
         layers.flag("otlp_endpoint", self.otlp_endpoint.clone());

@@ -11,6 +11,7 @@ use crate::bot::{Bot, BotBuilder, Coordination, Durability};
 use crate::config::{Layers, Settings, TakeoverSetting};
 use crate::coordinator::{CoordinatorOptions, MemoryCoordinator, Takeover};
 use crate::group::{Group, MemoryHub};
+use crate::provider::limits::PublicLimits;
 use crate::provider::webchat::{ChatPage, Webchat};
 use crate::provider::webhook::WebhookProvider;
 use crate::store::GroupStore;
@@ -19,7 +20,7 @@ use crate::types::{Prefix, ReplicaId};
 /// The bot's namespace in the cluster. Stored data depends on it.
 const PREFIX: &str = "demo";
 /// The namespace of an HTTP handler, which must not inherit the demo bot's conversations and message ids.
-const HANDLER_PREFIX: &str = "handler";
+pub(super) const HANDLER_PREFIX: &str = "handler";
 /// Timeouts are added to instants, which `Duration::MAX` would overflow.
 const TIMEOUT_MAX: Duration = Duration::from_secs(u32::MAX as u64);
 
@@ -91,6 +92,7 @@ pub(crate) struct Draft {
     pub(super) has_own_takeover: bool,
     frame: Frame,
     prefix: Prefix,
+    limits: PublicLimits,
 }
 
 impl Draft {
@@ -148,7 +150,8 @@ impl Draft {
             builder.page_mut().upload_bytes = DEMO_UPLOAD_BYTES;
         }
         apply_page_settings(builder.page_mut(), layers)?;
-        Ok(Self { builder, options, has_own_takeover, frame, prefix: prefix(program)? })
+        let limits = super::public_limits::read(layers, settings, builder.enable_blocks())?;
+        Ok(Self { builder, options, limits, has_own_takeover, frame, prefix: prefix(program)? })
     }
 
     /// Builds the bot on `group`, which is this node.
@@ -157,7 +160,7 @@ impl Draft {
         settings: &Settings,
         group: Arc<dyn Group>,
     ) -> Result<Bot, Failure> {
-        let Self { mut builder, options, frame, prefix, .. } = self;
+        let Self { mut builder, options, frame, prefix, limits, .. } = self;
         let store = GroupStore::new(group, prefix);
         let session =
             CoordinatorOptions { lease: settings.lease, replica_id: Some(ReplicaId::random()) };
@@ -186,7 +189,9 @@ impl Draft {
             .provider(Webchat::with_access(settings.webchat))
             .store(store)
             .coordination(coordination);
-        builder.build().await.map_err(|error| Failure::Usage(error.to_string()))
+        let bot = builder.build().await.map_err(|error| Failure::Usage(error.to_string()))?;
+        bot.handle().services.intake.limits.get_or_init(|| limits);
+        Ok(bot)
     }
 }
 
@@ -203,6 +208,13 @@ fn apply_page_settings(page: &mut ChatPage, layers: &Layers) -> Result<(), Failu
     if let Some(set) = layers.read("webchat_uploads", uploads)? {
         page.upload_bytes = set.upload_bytes;
     }
+    let upload_bytes = page.upload_bytes;
+    let quota = |text: &str| {
+        let bytes = crate::config::bytes(text)?;
+        checked(ChatPage::new().uploads(upload_bytes).upload_quotas(bytes, bytes)).map(|_| bytes)
+    };
+    page.visitor_bytes = layers.read("webchat_uploads_per_visitor", quota)?.or(page.visitor_bytes);
+    page.total_bytes = layers.read("webchat_uploads_total", quota)?.or(page.total_bytes);
     let embedders = |text: &str| match text {
         "any" => Ok(ChatPage::new()),
         "off" => Ok(ChatPage::new().embed_on([""; 0])),

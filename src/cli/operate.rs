@@ -151,6 +151,12 @@ pub(crate) struct ChatArgs {
 pub(crate) enum ChatVerb {
     /// Show the state of one chat in a running cluster
     Show(ShowArgs),
+    /// Cancel a chat's running turn, and make its message a dead letter
+    Cancel(super::cancel_turn::CancelArgs),
+    /// Ignore all messages from a chat
+    Block(super::block::BlockArgs),
+    /// Accept messages from a blocked chat again
+    Unblock(super::block::BlockArgs),
 }
 
 /// `chat show`.
@@ -248,6 +254,9 @@ pub(crate) struct CanStopArgs {
     /// How long to wait for the node to become safe to stop
     #[arg(long, value_name = "TIME")]
     wait: Option<String>,
+    /// Proceed even if another node's handler or provider does not work
+    #[arg(long)]
+    ignore_broken: bool,
     #[command(flatten)]
     pub(crate) call: CallArgs,
 }
@@ -271,6 +280,10 @@ pub(crate) async fn can_stop(settings: &Settings, args: &CanStopArgs) -> Result<
         status.goes_on_without(id).map_err(refused)?;
         if let Some(files) = stored_files::check(&client, &status, &json).await? {
             files.allows_stop(&status, id).map_err(refused)?;
+        }
+        if !args.ignore_broken {
+            let health = super::cluster_health::check(&client, &status).await?;
+            health.allows_stop(id).map_err(refused)?;
         }
         Ok(id)
     };

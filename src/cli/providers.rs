@@ -2,6 +2,8 @@
 //!
 //! The table's name is the provider's id; `kind` says what it is, where that is not the name itself.
 
+mod reload;
+
 use std::sync::Arc;
 
 use crate::bot::BotBuilder;
@@ -29,6 +31,11 @@ const KINDS: [(&str, Make); 10] = [
 /// The providers of the file, each made.
 pub(crate) fn of(layers: &Layers) -> Result<Vec<Arc<dyn Provider>>, Error> {
     layers.providers().iter().cloned().map(made).collect()
+}
+
+/// Like [`of`], but each provider is built again when one of its files changes.
+pub(crate) fn watched(layers: &Layers) -> Result<Vec<Arc<dyn Provider>>, Error> {
+    layers.providers().iter().map(|table| reload::watched(table.clone(), made)).collect()
 }
 
 fn made(mut table: ProviderTable) -> Made {

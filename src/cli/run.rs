@@ -15,6 +15,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::demo_guard::DemoGuard;
 use super::exposure::Exposure;
 use super::failure::Failure;
 use super::frame::Program;
@@ -331,7 +332,9 @@ impl Parts {
                 .router()
                 .merge(http::operate::router(operated.clone()))
                 .merge(http::conversations::router(operated.clone()))
+                .merge(http::block::router(operated.clone()))
                 .merge(drains.router())
+                .merge(health.serve(program.bot_health(settings.witness), &drains))
                 .merge(exposure.router())
                 .merge(status::router(&program, settings.witness))
                 .merge(console.router()),
@@ -340,6 +343,8 @@ impl Parts {
             options: http::coordination::Options { stop: stop.calls.clone(), ..Default::default() },
             calls_max: doors.budget.calls,
         });
+        let demo = DemoGuard::new(node.as_group(), &program, settings.witness, &stop.public);
+        let app = demo.cluster(app);
         let app = if tls.mode() == Mode::Require { http::encrypted::require_tls(app) } else { app };
         // Peers have to reach this node before it can belong to a group.
         let cluster_listener = listen(ports.cluster, tls, app, doors.cluster, &stop.cluster)?;
@@ -379,10 +384,10 @@ impl Parts {
             frame,
             origins,
             doors.pages,
-            stop.public.clone(),
+            demo.pages.clone(),
             &exposure,
         );
-        let mut app = public_routes::add_custom(app, &bot, program.routes)?;
+        let mut app = public_routes::add_custom(demo.public(app), &bot, program.routes)?;
         if let Some(handler) = &program.handler {
             let listener = HostPort { port: public_port, ..settings.public.clone() };
             handler.set_turn_url(&listener, &ports.advertise.host)?;
@@ -394,7 +399,7 @@ impl Parts {
         let running = task::spawn(async move {
             match handler {
                 Some(handler) => handler.run_bot(running, asked).await,
-                None => running.run_until(asked.cancelled()).await,
+                None => demo.run(running, asked).await,
             }
         });
         task::spawn(async move {

@@ -122,7 +122,8 @@ pub const KEYS: &[Key] = &[
     key(
         "handler_secret_file",
         "none",
-        "File that contains `handler_secret`. Its mode should be 0600.",
+        "File that contains `handler_secret`, or two secrets on separate lines during a rotation. \
+         It is reloaded, unless the node runs a command after `--`. Its mode should be 0600.",
     ),
     key(
         "handler_turn_url",
@@ -295,6 +296,34 @@ pub const KEYS: &[Key] = &[
         "off",
         "Largest file that a visitor can send on the chat page. The maximum is 20MiB. With `off`, \
          the page accepts no files.",
+    ),
+    key(
+        "webchat_uploads_per_visitor",
+        "200MiB if signed",
+        "Bytes that one visitor can upload in a day. `off` removes the limit.",
+    ),
+    key(
+        "webchat_uploads_total",
+        "2GiB if signed",
+        "Total size of the stored uploads. `off` removes the limit.",
+    ),
+    key(
+        "webchat_identity_limit",
+        "60/1h",
+        "New identities that one address can get from a signed chat page. The limit applies only \
+         if `trusted_proxies` is set. `off` removes it.",
+    ),
+    key(
+        "trusted_proxies",
+        "none",
+        "Proxies whose `X-Forwarded-For` header is trusted. Use a comma-separated list of \
+         addresses and networks such as `10.0.0.0/8`, or `direct` if there is no proxy.",
+    ),
+    key(
+        "chat_rate_limit",
+        "120/1m on a signed chat page",
+        "Messages that one chat can send in a period. If you set it, it applies to every \
+         provider. `off` removes the limit.",
     ),
     key(
         "webchat_embed",

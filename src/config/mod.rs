@@ -35,7 +35,7 @@ pub use providers::ProviderTable;
 pub(crate) use takeover::TakeoverSetting;
 pub(crate) use telemetry::{collector_url, logs_json, otlp_endpoint};
 use values::{advertised, boolean, filter, name, number, path, peers, url};
-pub(crate) use values::{bytes, origins};
+pub(crate) use values::{bytes, origins, rate};
 
 use crate::tls;
 use crate::types::ChatAccess;

@@ -60,6 +60,12 @@ impl ProviderTable {
         self.values.iter().map(|(name, given)| (name.as_str(), given.text.as_str(), &given.place))
     }
 
+    /// Returns the paths in the `NAME_file` settings that have not been read.
+    pub(crate) fn files(&self) -> Vec<std::path::PathBuf> {
+        let files = self.entries().filter(|(name, ..)| name.ends_with("_file"));
+        files.filter_map(|(_, text, _)| path(text).ok()).collect()
+    }
+
     /// Creates an error that points to this table.
     pub fn fault(&self, why: impl Into<String>) -> Error {
         self.fault_at(&self.place, why.into())

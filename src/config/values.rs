@@ -63,6 +63,19 @@ pub(crate) fn bytes(text: &str) -> Result<u64, String> {
     size.ok_or_else(|| "use a size such as \"64MiB\" or \"1GiB\", or \"off\"".to_owned())
 }
 
+/// Parses a count per period such as `120/1m` or `120/m`, or `off`.
+pub(crate) fn rate(text: &str) -> Result<Option<(usize, Duration)>, String> {
+    if text == "off" {
+        return Ok(None);
+    }
+    let fix = "use a count and a period, such as \"120/1m\", or \"off\"";
+    let (count, period) = text.split_once('/').ok_or(fix)?;
+    let one = if period.trim().starts_with(char::is_alphabetic) { "1" } else { "" };
+    let periods = Duration::from_secs(1)..=Duration::from_secs(86_400);
+    let period = duration(&format!("{one}{}", period.trim()), &periods)?;
+    Ok(Some((number(count.trim(), 1..=10_000)?, period)))
+}
+
 pub(super) fn name(text: &str) -> Result<String, String> {
     crate::types::check_name("name", text).map_err(|error| error.to_string())?;
     Ok(text.to_owned())

@@ -234,6 +234,10 @@ impl Door {
     }
 }
 
+/// The address from which a request's connection came.
+#[derive(Clone, Copy)]
+pub(super) struct Peer(pub(super) std::net::IpAddr);
+
 /// One connection, from accept to close.
 async fn connection(
     stream: TcpStream,
@@ -241,6 +245,7 @@ async fn connection(
     place: Arc<ConnectionSlot>,
     finish: CancellationToken,
 ) {
+    let Ok(peer) = stream.peer_addr() else { return };
     let opened = tokio::select! {
         opened = door.open(stream) => opened,
         () = finish.cancelled() => None,
@@ -251,6 +256,7 @@ async fn connection(
     let service = service_fn(move |mut request: Request<Incoming>| {
         let busy = asked.busy();
         request.extensions_mut().insert(channel);
+        request.extensions_mut().insert(Peer(peer.ip()));
         let answer = app.clone().oneshot(request.map(Body::new));
         async move {
             let response = answer.await?;

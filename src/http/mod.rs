@@ -20,6 +20,7 @@
 //! | [`metrics`] | the Prometheus text format |
 //! | [`gate`] | load shedding |
 
+pub(crate) mod block;
 pub mod cluster;
 pub mod connection_slots;
 pub mod console;
@@ -29,6 +30,7 @@ pub mod descriptors;
 pub mod drain;
 pub mod encrypted;
 pub mod gate;
+pub(crate) mod health;
 pub mod listen;
 pub mod metrics;
 pub mod operate;
@@ -37,6 +39,7 @@ pub(crate) mod signals;
 pub mod webchat;
 
 mod body;
+mod bulk_retry;
 mod error;
 mod outage;
 mod provider_routes;

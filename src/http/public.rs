@@ -16,6 +16,7 @@ use futures_util::{StreamExt, stream};
 use super::body::BodyBudget;
 use super::error::ApiError;
 use super::gate::Gate;
+use super::listen::Peer;
 pub use super::provider_routes::WEBHOOKS_IN_FLIGHT_MAX;
 use super::provider_routes::respond;
 use super::response_budget::ResponseBudget;
@@ -160,6 +161,13 @@ async fn handle(
     };
     let (link, store) = (&webhooks.link, &webhooks.store);
     let (is_post, mut rest) = (asked.method == "POST", None);
+    if is_post
+        && (part("provider"), asked.path.trim_matches('/')) == (Some(webchat::CHANNEL), "identity")
+        && let Some(Peer(peer)) = parts.extensions.get()
+        && let Err(response) = webchat::checks::check_identity(link, *peer, &asked)
+    {
+        return respond(response);
+    }
     let handled = async {
         let answer;
         (answer, rest) = hook.handle_streaming(asked, link, store).await;

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::batch::BadItem;
+use super::limits::PublicLimits;
 use super::receipt::Receipt;
 use super::{DeliverError, Delivered, DeliveryFailure};
 use crate::store::{BlobId, RekeyError, Taken};
@@ -107,6 +108,12 @@ pub trait Inbox: Send + Sync + 'static {
 
     /// Reports whether this replica is connected to the platform.
     fn connected(&self, provider: &str, connected: bool);
+
+    /// Returns the limits of the node that runs the bot.
+    #[doc(hidden)]
+    fn limits(&self) -> Option<&PublicLimits> {
+        None
+    }
 }
 
 fn keeps_nothing() -> DeliverError {
@@ -127,6 +134,15 @@ impl Link {
     /// Creates a link to `inbox` that closes when `closing` becomes `true`.
     pub fn new(inbox: Arc<dyn Inbox>, closing: tokio::sync::watch::Receiver<bool>) -> Self {
         Self { inbox, closing }
+    }
+
+    /// Returns a link to the same bot that closes on another signal.
+    pub(super) fn with_closing(&self, closing: tokio::sync::watch::Receiver<bool>) -> Self {
+        Self::new(self.inbox.clone(), closing)
+    }
+
+    pub(crate) fn limits(&self) -> Option<&PublicLimits> {
+        self.inbox.limits()
     }
 
     /// Delivers messages to the bot and returns one result for each. Acknowledge them to the

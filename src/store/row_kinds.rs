@@ -144,6 +144,10 @@ row_kinds! {
     /// Asks other replicas to wait with their updates of a shared value. It expires.
     SHARED_CLAIMS = ("shared_claims", "botmesh.shared-claim/", Owner::Bot);
     CURSORS = ("cursors", "botmesh.cursor:", Owner::Bot);
+    /// The size of each chat page upload, by its digest.
+    UPLOADS = ("uploads", "botmesh.upload/", Owner::Bot);
+    /// The sum of those sizes, and each visitor's bytes under a hash. A visitor's row names no chat, and expires.
+    UPLOAD_COUNTS = ("upload_counts", "botmesh.uploaded/", Owner::Bot);
     WEBCHAT = ("webchat", "botmesh.webchat/", Owner::Bot);
 }
 

@@ -1,4 +1,4 @@
-//! The builder's options for the chat page.
+//! The builder's options for the chat page and its visitors.
 
 use super::BotBuilder;
 use crate::bot::error::Fault;
@@ -7,7 +7,7 @@ use crate::provider::webchat::ChatPage;
 impl BotBuilder {
     /// Sets the title of the built-in chat page, the sites that may embed it, and whether it accepts files.
     ///
-    /// On a node, the settings `webchat_title`, `webchat_embed` and `webchat_uploads` override these options. An invalid
+    /// On a node, the `webchat_*` settings override these options. An invalid
     /// option makes [`build`](Self::build) fail.
     pub fn chat_page(mut self, page: ChatPage) -> Self {
         self.page = page;
@@ -16,6 +16,11 @@ impl BotBuilder {
 
     pub(crate) fn page_mut(&mut self) -> &mut ChatPage {
         &mut self.page
+    }
+
+    /// Makes the bot apply blocks, even if its author has set no access rules. Returns whether it replies to blocked users.
+    pub(crate) fn enable_blocks(&mut self) -> bool {
+        self.access.get_or_insert_default().on_refusal.is_some()
     }
 
     pub(super) fn check_page(&self, faults: &mut Vec<Fault>) {

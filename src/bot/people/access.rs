@@ -98,7 +98,7 @@ impl Listed {
     pub(crate) fn as_bytes(self) -> &'static [u8] {
         match self {
             Self::Allowed => b"allowed",
-            Self::Blocked => b"blocked",
+            Self::Blocked => crate::provider::limits::BLOCKED,
         }
     }
 

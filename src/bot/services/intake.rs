@@ -1,6 +1,7 @@
 //! Messages on their way in: what waits for its admission, and what was seen before.
 
 use std::collections::{BTreeMap, HashSet};
+use std::sync::OnceLock;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -8,6 +9,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use super::seen::RecentMessages;
 use crate::clock::BootInstant;
 use crate::coordinator::Admit;
+use crate::provider::limits::PublicLimits;
 use crate::provider::{DeliverError, Delivered};
 use crate::types::{ChatKey, Message, TicketId};
 
@@ -71,6 +73,8 @@ pub(crate) struct Intake {
     // grow, so the first waits longest.
     pub(crate) waiting: Mutex<BTreeMap<TicketId, BootInstant>>,
     pub(crate) added: Notify,
+    /// Set before the bot starts, if it runs on a node.
+    pub(crate) limits: OnceLock<PublicLimits>,
 }
 
 impl Intake {
@@ -83,6 +87,7 @@ impl Intake {
             taking: Mutex::default(),
             waiting: Mutex::default(),
             added: Notify::new(),
+            limits: OnceLock::new(),
         }
     }
 

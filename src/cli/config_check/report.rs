@@ -118,6 +118,14 @@ impl Report {
         if page.upload_bytes > 0 {
             self.set_in_code("webchat_uploads", size(page.upload_bytes));
         }
+        for (key, quota) in [
+            ("webchat_uploads_per_visitor", page.visitor_bytes),
+            ("webchat_uploads_total", page.total_bytes),
+        ] {
+            if let Some(bytes) = quota {
+                self.set_in_code(key, if bytes == 0 { "off".to_owned() } else { size(bytes) });
+            }
+        }
         if let Some(sites) = &page.embedders {
             let sites = if sites.is_empty() { "off".to_owned() } else { sites.join(",") };
             self.set_in_code("webchat_embed", sites);

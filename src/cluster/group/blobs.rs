@@ -22,8 +22,8 @@ use crate::types::Prefix;
 /// The maximum size of a stored file, in bytes.
 pub const BLOB_BYTES_MAX: usize = 50 * 1024 * 1024;
 
-/// How long a file stays that nothing names: whoever stores one names it after that.
-pub(crate) const UNNAMED_FOR: Duration = Duration::from_secs(3_600);
+/// How long a file without a record stays. An unattached upload is thus collected within an hour.
+pub(crate) const UNNAMED_FOR: Duration = Duration::from_secs(55 * 60);
 
 /// The id of a stored file: the SHA-256 digest of its content.
 ///
@@ -97,7 +97,7 @@ impl BlobError {
 #[async_trait]
 pub trait Blobs: Send + Sync {
     /// Returns once a majority of the group has these bytes for certain. Whoever names them does so within
-    /// the hour.
+    /// 45 minutes.
     async fn keep(&self, prefix: &Prefix, id: BlobId, bytes: Bytes) -> Result<(), BlobError>;
 
     /// The bytes of that name, from whichever member has them; `None` where all say that they do not.

@@ -25,6 +25,31 @@ function uuid() {
   return [...crypto.getRandomValues(new Uint8Array(16))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
+// --- rate limits ---------------------------------------------------------------------------
+
+const LIMIT_WAIT_MS = 5000, UPLOAD_WAIT_MAX_MS = 60000;
+let limited = 0;          // the number of requests that are waiting after a 429
+
+// A 429 from a node or a proxy. The node is working, so the page stays on it.
+class Limit extends Error {
+  constructor(body, retryAfter) {
+    const { message, retry_after_ms: ms } = parsed(body) ?? {};
+    super(typeof message === "string" && message || "there are too many requests");
+    this.ms = Math.max(1000, Number(ms ?? retryAfter * 1000) || Date.parse(retryAfter) - Date.now() || LIMIT_WAIT_MS);
+  }
+
+  static async of(response) { return new Limit(await response.text(), response.headers.get("Retry-After")); }
+
+  async wait() {
+    const seconds = Math.min(Math.ceil(this.ms / 1000), 3600);
+    const time = seconds < 120 ? seconds + " s" : Math.ceil(seconds / 60) + " min";
+    $("limit").textContent = `Please wait: ${this.message}. Retrying in ${time}.`;
+    limited++;
+    await sleep(seconds * 1000);
+    if (!--limited) $("limit").textContent = "";
+  }
+}
+
 // --- storage -------------------------------------------------------------------------------
 
 // Browsers block or partition a frame's storage. With `embed.js`, the embedding site stores the chat's identity
@@ -81,6 +106,10 @@ async function identify() {
   while (!identity?.token) {
     try {
       const response = await fetch(route("webhooks/webchat/identity"), { method: "POST", signal: AbortSignal.timeout(POST_MAX_MS) });
+      if (response.status === 429) {
+        await (await Limit.of(response)).wait();
+        continue;
+      }
       if (!response.ok) throw new Error("status " + response.status);
       const issued = await response.json();
       // Another tab may have been faster.
@@ -193,6 +222,7 @@ async function connect() {
     const url = route("webchat/events", { chat, after: last, after_message: lastMessage, live: 1 });
     const response = await fetch(url, { headers: credentials, cache: "no-store", signal: source.signal });
     if (response.status === 401) return startOver();
+    if (response.status === 429) await (await Limit.of(response)).wait();
     if (!response.ok) throw new Error("status " + response.status);
     for await (const chunk of events(response)) {
       if (source !== stream) return;
@@ -230,7 +260,7 @@ async function checkNode() {
 // A lost server closes no connection. A page that is waiting for something does not wait for missed pings.
 setInterval(() => {
   const now = Date.now();
-  if (!stream) return;
+  if (!stream || limited) return;
   if (now - heard > SILENCE_MAX_MS) return void move();
   const isWaiting = !isReady || queue.length || previews.size || now - wrote < ANSWER_WAIT_MS;
   if (isWaiting && nodes.length > 1 && now - Math.max(heard, probed) > PROBE_AFTER_MS) checkNode();
@@ -263,8 +293,9 @@ function restoreUnlisted() {
 // An error that a retry would not fix.
 class Refusal extends Error {}
 
-function check(status, body) {
-  if (status >= 500 || [0, 408, 429].includes(status)) throw new Error("status " + status);
+function check(status, body, retryAfter) {
+  if (status === 429) throw new Limit(body, retryAfter);
+  if (status >= 500 || [0, 408].includes(status)) throw new Error("status " + status);
   if (status === 413) throw new Refusal("it is too large");
   if (status >= 400) throw new Refusal(parsed(body)?.message ?? "status " + status);
   return parsed(body);
@@ -277,7 +308,7 @@ async function postJson(url, value) {
   requests.add(request);
   try {
     const response = await fetch(url, { method: "POST", headers, body: JSON.stringify(value), signal: request.signal });
-    return [response.status, await response.text()];
+    return [response.status, await response.text(), response.headers.get("Retry-After")];
   } finally {
     clearTimeout(timer);
     requests.delete(request);
@@ -295,6 +326,10 @@ async function upload(message) {
   requests.add(request);
   await new Promise((done) => { request.onloadend = done; request.send(message.file); });
   requests.delete(request);
+  if (request.status === 429) {
+    const limit = new Limit(request.responseText, request.getResponseHeader("Retry-After"));
+    throw limit.ms > UPLOAD_WAIT_MAX_MS ? new Refusal(limit.message) : limit;
+  }
   // A file that cannot be read, or not sent in time, would block the messages behind it.
   message.uploads = (message.uploads ?? 0) + 1;
   if (request.status !== 200 && message.uploads > nodes.length + 1) throw new Refusal("the upload failed");
@@ -322,6 +357,10 @@ async function drain() {
       await post(message);
       message.state = "sent";
     } catch (error) {
+      if (error instanceof Limit) {
+        await error.wait();
+        continue;
+      }
       if (!(error instanceof Refusal)) {
         // The stream may have moved already.
         if (nodes[at] === node) await move(); else await sleep(PAUSE_MIN_MS);
@@ -360,7 +399,7 @@ async function stopAnswer() {
       return check(...await postJson(route("webchat/stop"), { id, chat }));
     } catch (error) {
       if (error instanceof Refusal) throw error;
-      await sleep(PAUSE_MIN_MS * 2);
+      await (error instanceof Limit ? error.wait() : sleep(PAUSE_MIN_MS * 2));
     }
   }
 }

@@ -25,14 +25,14 @@ use crate::http::gate::Gate;
 use crate::http::provider_routes::{WEBHOOKS_IN_FLIGHT_MAX, respond};
 use crate::http::slow_bodies::SlowBodies;
 use crate::http::{descriptors, outage};
-use crate::provider::webchat::{CHANNEL, Grant, visitor};
+use crate::provider::webchat::checks::{check_block, check_visitor};
+use crate::provider::webchat::quota::Quota;
+use crate::provider::webchat::{CHANNEL, Grant, MESSAGE_BYTES_MAX, visitor};
 use crate::provider::webhook::post::{ErrorBody, deliver_post, json, parse_post, unavailable};
 use crate::provider::{ChatAccess, Link, WebhookResponse, bearer};
-use crate::store::{CommitError, Feature, Store};
+use crate::store::{BlobId, CommitError, Feature, Store};
 use crate::types::{ChatKey, Message, check_key};
 
-/// The maximum size of a message's JSON. Up to 1,000 messages are listed for each chat.
-const MESSAGE_BYTES_MAX: usize = 32 << 10;
 /// The memory for uploads in flight.
 const UPLOADS_BYTES_MAX: usize = 64 << 20;
 /// With this many open pages, a node closes the connection of each request.
@@ -45,6 +45,7 @@ struct Input {
     access: ChatAccess,
     upload_bytes: usize,
     uploads: BodyBudget,
+    quota: Quota,
     slow: SlowBodies,
     in_flight: Gate,
 }
@@ -65,6 +66,7 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(
         access,
         upload_bytes: usize::try_from(bot.chat_page().upload_bytes).unwrap_or(usize::MAX),
         uploads: BodyBudget::new(UPLOADS_BYTES_MAX),
+        quota: Quota::new(bot.chat_page(), access),
         slow: SlowBodies::new(slow_max, UPLOADS_BYTES_MAX * 3 / 4),
         in_flight: Gate::new(WEBHOOKS_IN_FLIGHT_MAX),
     };
@@ -150,7 +152,8 @@ impl Input {
                 Err(gone())
             };
         };
-        let bytes = self.store.file(id).await.map_err(retry_later)?.ok_or_else(gone)?;
+        let bytes =
+            visitor::attach(&*self.store, id).await.map_err(retry_later)?.ok_or_else(gone)?;
         let mime = mime_of(&bytes);
         file.kind = match mime.split_once('/') {
             Some(("image", "png" | "jpeg" | "gif" | "webp")) => MediaKind::Photo,
@@ -160,6 +163,17 @@ impl Input {
         };
         (file.mime, file.size) = (Some(mime), Some(bytes.len() as u64));
         Ok(message.with_received(&Received::File(file)))
+    }
+
+    /// Applies the limits to an upload, and returns its id.
+    async fn admit_upload(&self, chat: &ChatKey, bytes: Bytes) -> Result<BlobId, WebhookResponse> {
+        check_block(&*self.store, chat).await?;
+        let has_space = self.link.limits().map(|limits| limits.has_space.clone());
+        let size = bytes.len() as u64;
+        let hash = move || has_space.is_none_or(|check| check()).then(|| BlobId::of(&bytes));
+        let id = tokio::task::spawn_blocking(hash).await.map_err(retry_later)?;
+        let id = id.ok_or_else(|| self.quota.full("the disk is nearly full; free up space"))?;
+        self.quota.charge(&*self.store, chat, (id, size)).await.map(|()| id)
     }
 
     async fn list(&self, message: &Message, after: u64) -> Result<(), CommitError> {
@@ -198,6 +212,7 @@ async fn message(
     check_key("message id", &message.id)?;
     let work = async {
         input.authorize(&headers, &message.chat).await?;
+        check_visitor(&input.link, &*input.store, &message).await?;
         let message = input.describe_upload(message).await?;
         // Both are idempotent, so the page repeats the request if either fails.
         let delivered = deliver_post(message.clone(), &input.link);
@@ -223,7 +238,9 @@ async fn stop(
     let chat = ChatKey::new(&*input.channel, chat);
     let work = async {
         input.authorize(&headers, &chat).await?;
-        Ok(deliver_post(Message::stop(id, chat), &input.link).await)
+        let stop = Message::stop(id, chat);
+        check_visitor(&input.link, &*input.store, &stop).await?;
+        Ok(deliver_post(stop, &input.link).await)
     };
     input.run(work).await
 }
@@ -255,7 +272,8 @@ async fn upload(
         return respond(refuse(400, "empty_file", "the file is empty"));
     }
     let work = async {
-        let id = input.store.keep_file(bytes).await.map_err(|error| match error {
+        let id = input.admit_upload(&chat, bytes.clone()).await?;
+        visitor::keep(&*input.store, id, bytes).await.map_err(|error| match error {
             CommitError::Unsupported { .. } => refuse(403, "uploads_off", &error.to_string()),
             _ => retry_later(error),
         })?;

@@ -2,11 +2,12 @@
 
 use async_trait::async_trait;
 
+use super::checks::check_visitor;
 use super::identity::{self, Grant};
-use super::{CHANNEL, Webchat};
+use super::{CHANNEL, MESSAGE_BYTES_MAX, Webchat};
 use crate::provider::reply::FILES;
 use crate::provider::webhook::files;
-use crate::provider::webhook::post::{ErrorBody, json, take_post_if};
+use crate::provider::webhook::post::{ErrorBody, deliver_post, json, parse_post};
 use crate::provider::{Link, Webhook, WebhookRequest, WebhookResponse};
 use crate::store::Store;
 use crate::types::ChatAccess;
@@ -35,6 +36,26 @@ impl Webchat {
     }
 }
 
+impl GuardedWebchat {
+    /// Delivers a posted message. An error is a response too.
+    async fn post(
+        &self,
+        request: &WebhookRequest,
+        link: &Link,
+        store: &dyn Store,
+    ) -> Result<WebhookResponse, WebhookResponse> {
+        if request.body.len() > MESSAGE_BYTES_MAX {
+            let why = format!("the body exceeds {MESSAGE_BYTES_MAX} bytes; send a shorter message");
+            return Err(ErrorBody::new("too_large", why).at(413));
+        }
+        let grant = Grant::of(request.bearer(), self.0, store).await?;
+        let message = parse_post(CHANNEL, &request.body)?;
+        grant.check(&message.chat.chat, message.chat.participant.as_deref())?;
+        check_visitor(link, store, &message).await?;
+        Ok(deliver_post(message, link).await)
+    }
+}
+
 #[async_trait]
 impl Webhook for GuardedWebchat {
     async fn handle(
@@ -46,15 +67,9 @@ impl Webhook for GuardedWebchat {
         let not_found = |message| ErrorBody::new("not_found", message).at(404);
         match (request.method.as_str(), request.path.trim_matches('/')) {
             _ if self.0 == ChatAccess::Off => not_found("the chat page is turned off"),
-            ("POST", "" | "messages") => match Grant::of(request.bearer(), self.0, store).await {
-                Ok(grant) => {
-                    take_post_if(CHANNEL, &request.body, link, |chat| {
-                        grant.check(&chat.chat, chat.participant.as_deref())
-                    })
-                    .await
-                }
-                Err(response) => response,
-            },
+            ("POST", "" | "messages") => {
+                self.post(&request, link, store).await.unwrap_or_else(|response| response)
+            }
             ("POST", "identity") if self.0 == ChatAccess::Signed => {
                 let issued = identity::issue(store).await;
                 issued.map_or_else(|response| response, |identity| json(200, &identity))

@@ -5,10 +5,12 @@
 //! every node, so the page can resume on any node without missing or repeating a reply.
 //! [`http::webchat`](crate::http::webchat) serves the page and its stream.
 
+pub(crate) mod checks;
 mod guarded;
 mod identity;
 mod options;
 pub(crate) mod previews;
+pub(crate) mod quota;
 pub(crate) mod visitor;
 
 use std::sync::Arc;
@@ -35,6 +37,9 @@ pub const CHANNEL: &str = "webchat";
 
 /// The number of replies per chat that remain listed.
 pub const LISTED: u32 = 1000;
+
+/// The maximum size of a message's JSON. Up to 1,000 messages are listed for each chat.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 32 << 10;
 
 /// Returns the key of a chat's outbox.
 pub fn room(chat: &str) -> String {

@@ -1,7 +1,9 @@
 //! The title of the chat page, who may embed it, and whether it accepts files.
 
+use super::quota::CHARGE_MIN;
+
 /// The highest limit that [`ChatPage::uploads`] accepts.
-const UPLOAD_BYTES_MAX: u64 = 20 << 20;
+pub(super) const UPLOAD_BYTES_MAX: u64 = 20 << 20;
 const TITLE_CHARS_MAX: usize = 100;
 
 /// Options for the built-in chat page. Pass them to [`BotBuilder::chat_page`](crate::BotBuilder::chat_page).
@@ -17,6 +19,9 @@ const TITLE_CHARS_MAX: usize = 100;
 pub struct ChatPage {
     pub(crate) title: Option<String>,
     pub(crate) upload_bytes: u64,
+    /// For both quotas, `None` selects the default of the access mode.
+    pub(crate) visitor_bytes: Option<u64>,
+    pub(crate) total_bytes: Option<u64>,
     /// `None` allows every site.
     pub(crate) embedders: Option<Vec<String>>,
 }
@@ -40,6 +45,13 @@ impl ChatPage {
         self
     }
 
+    /// Limits the bytes that one visitor can upload in a day, and the total size of the stored uploads. Zero means no
+    /// limit. Defaults to 200 MiB and 2 GiB for a signed page, and to no limits for an open one.
+    pub fn upload_quotas(mut self, per_visitor: u64, total: u64) -> Self {
+        (self.visitor_bytes, self.total_bytes) = (Some(per_visitor), Some(total));
+        self
+    }
+
     /// Sets the other sites that may embed the page, such as `https://shop.example` or `https://*.shop.example`.
     /// With an empty list, only the page's own origin may embed it. By default, any site may.
     pub fn embed_on<O: Into<String>>(mut self, origins: impl IntoIterator<Item = O>) -> Self {
@@ -60,6 +72,13 @@ impl ChatPage {
         if self.upload_bytes > UPLOAD_BYTES_MAX {
             let given = format!("given an upload limit of {} bytes", self.upload_bytes);
             faults.push((given, "use at most 20 MiB"));
+        }
+        for quota in [self.visitor_bytes, self.total_bytes].into_iter().flatten() {
+            if (1..self.upload_bytes.max(CHARGE_MIN)).contains(&quota) {
+                let given = format!("given an upload quota of {quota} bytes");
+                faults
+                    .push((given, "use at least 64 KiB, and at least the size limit of one file"));
+            }
         }
         for origin in self.embedders.iter().flatten().filter(|origin| !is_origin(origin)) {
             let given = format!("given the origin {}", quoted(origin));

@@ -7,11 +7,12 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::LISTED;
+use super::options::UPLOAD_BYTES_MAX;
 use crate::content::{File, Received};
 use crate::provider::FileError;
 use crate::provider::reply::FILES;
 use crate::store::row_kinds::VISITOR_MESSAGES;
-use crate::store::{BlobId, Op, Outgoing, Store};
+use crate::store::{BlobId, CommitError, Feature, Op, Outgoing, Store, file_room};
 use crate::types::Message;
 
 /// The start of the id of an uploaded file. The rest is its [`BlobId`].
@@ -64,10 +65,33 @@ pub(crate) fn uploaded(file: &File) -> Option<BlobId> {
     file.id.strip_prefix(UPLOAD)?.parse().ok()
 }
 
+/// Stores an upload without a file record. The nodes delete it within an hour unless a message refers to it.
+pub(crate) async fn keep(store: &dyn Store, id: BlobId, bytes: Bytes) -> Result<(), CommitError> {
+    // An older replica finds only files that have a record.
+    let group_store = store.group_store().filter(|_| store.supports(Feature::Version12));
+    let Some(blobs) = group_store.and_then(|store| store.group().blobs()) else {
+        return store.keep_file(bytes).await.map(drop);
+    };
+    let kept = blobs.keep(store.prefix(), id, bytes).await;
+    kept.map_err(|error| CommitError::Unavailable { why: error.why })
+}
+
+/// Loads an upload, and gives it a file record if it has none. Returns `None` if it has expired.
+pub(crate) async fn attach(store: &dyn Store, id: BlobId) -> Result<Option<Bytes>, String> {
+    let recorded = store.file(id).await.map_err(|error| error.to_string())?;
+    let blobs = store.group_store().and_then(|store| store.group().blobs());
+    let Some(blobs) = blobs.filter(|_| recorded.is_none()) else { return Ok(recorded) };
+    let _memory = file_room(UPLOAD_BYTES_MAX).await;
+    let found = blobs.load(store.prefix(), id).await.map_err(|error| error.why)?;
+    if let Some(bytes) = &found {
+        store.keep_file(bytes.clone()).await.map_err(|error| error.to_string())?;
+    }
+    Ok(found)
+}
+
 /// Loads an uploaded file.
 pub(crate) async fn load(store: &dyn Store, id: BlobId, max: u64) -> Result<Bytes, FileError> {
-    let found = store.file(id).await;
-    match found.map_err(|error| FileError::Unavailable { why: error.to_string() })? {
+    match attach(store, id).await.map_err(|why| FileError::Unavailable { why })? {
         Some(bytes) if bytes.len() as u64 > max => Err(FileError::TooLarge { max }),
         Some(bytes) => Ok(bytes),
         None => Err(FileError::Gone { why: "the upload has expired".to_owned() }),

@@ -223,6 +223,10 @@ impl Provider for WebhookProvider {
         self.post(delivery, Content::text(delivery.text.clone())).await
     }
 
+    async fn probe(&self) -> Option<Result<(), SendError>> {
+        Some(self.reply.as_ref()?.probe().await)
+    }
+
     fn platform(&self) -> Platform {
         Platform::program(self.id.clone())
     }
@@ -379,6 +383,10 @@ impl WebhookProvider {
                 return ErrorBody::new("undecodable", format!("at {at}: {why}")).at(400);
             }
         };
+        if let Err(response) = batch.messages.iter().try_for_each(|one| post::check_rate(link, one))
+        {
+            return response;
+        }
         match batch.take(&self.id, link, store).await {
             Ok(delivered) => {
                 let duplicates = delivered.iter().filter(|one| one.duplicate).count();

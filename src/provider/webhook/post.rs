@@ -180,11 +180,15 @@ pub(crate) fn json(status: u16, body: &impl Serialize) -> WebhookResponse {
 
 /// 503 with `Retry-After`: nothing was taken, or whether it was is unknown; the same id may be
 /// posted again either way.
-pub(crate) fn unavailable(why: String, retry_after: Duration) -> WebhookResponse {
-    let mut body = ErrorBody::new("unavailable", why);
-    body.retry_after_ms = Some(retry_after.as_millis() as u64);
-    let mut response = body.at(503);
-    let seconds = retry_after.as_secs_f64().ceil().max(1.0) as u64;
+pub(crate) fn unavailable(why: String, wait: Duration) -> WebhookResponse {
+    retry_after(503, ErrorBody::new("unavailable", why), wait)
+}
+
+/// Returns an error response that specifies when to retry.
+pub(crate) fn retry_after(status: u16, mut body: ErrorBody, wait: Duration) -> WebhookResponse {
+    body.retry_after_ms = Some(wait.as_millis() as u64);
+    let mut response = body.at(status);
+    let seconds = wait.as_secs_f64().ceil().max(1.0) as u64;
     response.headers.push(("retry-after".to_owned(), seconds.to_string()));
     response
 }
@@ -192,19 +196,9 @@ pub(crate) fn unavailable(why: String, retry_after: Duration) -> WebhookResponse
 /// Parses a posted message and delivers it to the bot.
 ///
 /// Responds with 200 after the commit, 400 with the JSON path if the body is invalid, 413 if it is
-/// too large, or 503 if the cluster cannot commit.
+/// too large, 429 if the chat is over its rate limit, or 503 if the cluster cannot commit.
 pub async fn take_post(channel: &str, body: &[u8], link: &Link) -> WebhookResponse {
-    take_post_if(channel, body, link, |_| Ok(())).await
-}
-
-/// Like [`take_post`], if `allow` accepts the message's chat. Its error is the response.
-pub(crate) async fn take_post_if(
-    channel: &str,
-    body: &[u8],
-    link: &Link,
-    allow: impl FnOnce(&ChatKey) -> Result<(), WebhookResponse>,
-) -> WebhookResponse {
-    match parse_post(channel, body).and_then(|message| allow(&message.chat).map(|()| message)) {
+    match parse_post(channel, body) {
         Ok(message) => deliver_post(message, link).await,
         Err(response) => response,
     }
@@ -232,8 +226,19 @@ pub(crate) fn parse_post(channel: &str, body: &[u8]) -> Result<Message, WebhookR
     Ok(message)
 }
 
+/// Counts a message whose sender can retry it. The error is the response.
+pub(crate) fn check_rate(link: &Link, message: &Message) -> Result<(), WebhookResponse> {
+    link.limits().map_or(Ok(()), |limits| limits.count(message)).map_err(|wait| {
+        let why = "you are sending messages too quickly";
+        retry_after(429, ErrorBody::new("too_many_messages", why), wait)
+    })
+}
+
 /// Delivers a posted message, and returns the response.
 pub(crate) async fn deliver_post(message: Message, link: &Link) -> WebhookResponse {
+    if let Err(response) = check_rate(link, &message) {
+        return response;
+    }
     match link.deliver(vec![message]).await {
         Ok(delivered) => {
             let duplicate = delivered.first().is_some_and(|delivered| delivered.duplicate);

@@ -5,6 +5,7 @@
 
 mod assistant;
 mod console;
+mod limits;
 mod mounted;
 mod signed;
 

@@ -1,11 +1,15 @@
 //! Tests that nobody gets access by accident and that failures are visible, on real processes and sockets.
 
+mod demo;
 mod exposure;
 mod failures;
+mod limits;
 mod permissions;
 mod reply_list;
 mod revocation;
 mod secrets;
+mod tokens;
+mod uploads;
 mod webchat;
 
 use std::time::{Duration, Instant};

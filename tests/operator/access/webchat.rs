@@ -3,26 +3,30 @@
 use botmesh::Bot;
 use botmesh::provider::ChatAccess;
 use botmesh::provider::webchat::Webchat;
-use serde_json::json;
+use serde_json::{Value, json};
 use support::cluster::Cluster;
 
 use crate::access::{DEADLINE, call, http, message, mount, with_args};
 
-struct Visitor {
-    chat: String,
+pub(super) struct Visitor {
+    pub(super) chat: String,
     token: String,
 }
 
 impl Visitor {
-    async fn new(base: &str) -> Self {
+    pub(super) async fn new(base: &str) -> Self {
         let (status, body) = call(http().post(format!("{base}/webhooks/webchat/identity"))).await;
         assert_eq!(status, 200, "{body}");
         let field = |name| body[name].as_str().unwrap().to_owned();
         Self { chat: field("chat"), token: field("token") }
     }
 
+    pub(super) async fn post(&self, url: String, body: impl ToString) -> (u16, Value) {
+        call(http().post(url).bearer_auth(&self.token).body(body.to_string())).await
+    }
+
     /// Posts `text` and waits for its echo on the stream.
-    async fn talks(&self, base: &str, text: &str) {
+    pub(super) async fn talks(&self, base: &str, text: &str) {
         let post = http().post(format!("{base}/webhooks/webchat")).bearer_auth(&self.token);
         assert_eq!(call(post.json(&message(text, &self.chat, text))).await.0, 200);
         let url = format!("{base}/webchat/events?chat={}", self.chat);

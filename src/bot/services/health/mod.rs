@@ -15,7 +15,7 @@ mod outcomes;
 mod platform;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -33,6 +33,8 @@ const CANCELED_MAX: usize = 256;
 
 pub(crate) struct Health {
     pub(crate) external: Option<Arc<dyn External>>,
+    /// The reason that the node does not run this bot.
+    pub(crate) turned_off: OnceLock<&'static str>,
     pub(crate) outcomes: Mutex<Outcomes>,
     /// By provider.
     pub(crate) platforms: BTreeMap<String, PlatformHealth>,
@@ -60,6 +62,7 @@ impl Health {
     ) -> Self {
         Self {
             external,
+            turned_off: OnceLock::new(),
             outcomes: Mutex::default(),
             platforms: providers.map(|id| (id.clone(), PlatformHealth::default())).collect(),
             resting: Mutex::default(),
@@ -75,6 +78,9 @@ impl Health {
 
     /// Returns the problem of the author's code on this replica, if there is one.
     pub(crate) fn handler_fault(&self, now: BootInstant) -> Option<(Fitness, String)> {
+        if let Some(why) = self.turned_off.get() {
+            return Some((Fitness::Unreliable, (*why).to_owned()));
+        }
         let verdict = || Some((Fitness::Unreliable, self.outcomes.lock().verdict(now)?.to_owned()));
         self.external.as_ref().and_then(|external| external.fault()).or_else(verdict)
     }
