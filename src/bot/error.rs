@@ -1,5 +1,6 @@
 //! What goes wrong in a bot, typed by what its author can do about it.
 
+mod exception;
 mod no_retry;
 mod retry_after;
 mod runtime;
@@ -15,10 +16,11 @@ use crate::coordinator::error::{CoordinationError, LostReason};
 use crate::provider::SendError;
 use crate::store::{CommitError, StoreError};
 
+pub(crate) use exception::Exception;
 pub use no_retry::NoRetry;
 pub use retry_after::RetryAfter;
 pub use runtime::RuntimeError;
-pub(crate) use runtime::during_call;
+pub(crate) use runtime::{CONVERSATION_STEP, during_call, step_place};
 pub(crate) use service::ServiceFailure;
 pub use service::{ServiceCrashed, ServiceDown};
 pub use signal::SignalError;

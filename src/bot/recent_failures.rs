@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::error::{RuntimeError, during_call};
+use super::error::{Exception, RuntimeError, during_call, step_place};
 use crate::types::{TicketId, excerpt};
 
 const FAILURES_MAX: usize = 2_048;
@@ -102,12 +102,18 @@ pub(crate) fn describe(error: &RuntimeError, text: Option<&str>) -> String {
         None => place.to_owned(),
     };
     excerpt(match error {
-        RuntimeError::Handler { route, source, .. } => {
-            with(format!("the handler for {route} failed"), source)
-        }
-        RuntimeError::Step { flow, step, source, .. } => {
-            with(format!("step {step} of flow {flow} failed"), source)
-        }
+        RuntimeError::Handler { route, source, .. } => match Exception::of(&**source) {
+            Some(Exception { message, place }) => {
+                with(format!("the handler failed in {place}"), message)
+            }
+            None => with(format!("the handler for {route} failed"), source),
+        },
+        RuntimeError::Step { flow, step, source, .. } => match Exception::of(&**source) {
+            Some(Exception { message, place }) => {
+                with(format!("{} failed in {place}", step_place(flow, step)), message)
+            }
+            None => with(format!("{} failed", step_place(flow, step)), source),
+        },
         RuntimeError::Panicked { place, what, .. } => {
             with(format!("{} panicked", named(place)), what)
         }

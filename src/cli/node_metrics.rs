@@ -74,6 +74,9 @@ impl NodeMetrics {
         text.gauge("botmesh_messages_pending", help, backlog.messages);
         let help = "Dead letters that wait for an operator; 0 except on the Raft leader";
         text.gauge("botmesh_dead_letters_stored", help, backlog.dead_letters);
+        let help =
+            "Dead letters ever deleted because there were too many; 0 except on the Raft leader";
+        text.gauge("botmesh_dead_letters_evicted", help, backlog.evicted);
         let help = "Stored timers of conversations; 0 except on the Raft leader";
         text.gauge("botmesh_timers_pending", help, backlog.timers);
         let late_ms =

@@ -1,4 +1,4 @@
-//! Verbs for whoever runs a group: what was given up, how a chat stands, whether a node may stop, and a view that
+//! Verbs for whoever runs a group: how a chat stands, whether a node may stop, and a view that
 //! stays up to date.
 
 use std::time::Duration;
@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::client::{Client, columns, find, pretty};
+use super::client::{Client, find, pretty};
 use super::failure::Failure;
 use super::node_args::{CallArgs, HandlerArgs};
 use super::output::{clear_screen, escape_line, program, say};
@@ -16,124 +16,9 @@ use super::stored_files;
 use crate::bot::{ChatStatus, ConversationStatus};
 use crate::config::Settings;
 
-/// `dead`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum Dead {
-    /// List dead-lettered messages and undelivered replies
-    List(CallArgs),
-    /// Retry a dead-lettered message, or resend an undelivered reply
-    Retry(DeadArgs),
-    /// Permanently discard a dead-lettered message or an undelivered reply
-    Drop(DeadArgs),
-}
-
-/// What `dead retry` and `dead drop` are told.
-#[derive(Debug, Args)]
-pub(crate) struct DeadArgs {
-    /// One or more ids from the first column of `dead list`
-    #[arg(value_name = "ID", required = true)]
-    ids: Vec<String>,
-    #[command(flatten)]
-    call: CallArgs,
-}
-
-impl Dead {
-    pub(crate) fn call(&self) -> &CallArgs {
-        match self {
-            Self::List(call) => call,
-            Self::Retry(args) | Self::Drop(args) => &args.call,
-        }
-    }
-}
-
-#[derive(Debug, Deserialize)]
-struct Given {
-    messages: Vec<Message>,
-    replies: Vec<Reply>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Message {
-    ticket: u64,
-    chat: String,
-    attempts: u32,
-    at_ms: Option<u64>,
-    error: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Reply {
-    id: String,
-    chat: String,
-    why: String,
-    at_ms: u64,
-}
-
 pub(super) fn time(at_ms: Option<u64>) -> String {
     let time = at_ms.and_then(|ms| jiff::Timestamp::from_second((ms / 1000).cast_signed()).ok());
     time.map_or("-".to_owned(), |time| time.to_string())
-}
-
-/// Reads all pages of `GET /bot/dead` into one.
-async fn all_dead_letters(client: &Client) -> Result<serde_json::Value, Failure> {
-    let mut all = client.get("/bot/dead").await?;
-    let mut next = all.as_object_mut().and_then(|all| all.remove("next"));
-    while let Some(serde_json::Value::String(after)) = next {
-        let after =
-            percent_encoding::utf8_percent_encode(&after, percent_encoding::NON_ALPHANUMERIC);
-        let mut page = client.get(&format!("/bot/dead?after={after}")).await?;
-        if let (Some(all), Some(more)) =
-            (all["replies"].as_array_mut(), page["replies"].as_array_mut())
-        {
-            all.append(more);
-        }
-        next = page.get("next").cloned();
-    }
-    Ok(all)
-}
-
-/// `botmesh dead`.
-pub(crate) async fn dead(settings: &Settings, what: &Dead) -> Result<String, Failure> {
-    let client = Client::new(settings)?;
-    let (args, action) = match what {
-        Dead::List(call) => {
-            let answer = all_dead_letters(&client).await?;
-            if call.json {
-                return Ok(pretty(&answer));
-            }
-            let given = Given::deserialize(&answer);
-            let given =
-                given.map_err(|error| Failure::Other(format!("unexpected response: {error}")))?;
-            let messages = given.messages.iter().map(|one| {
-                let plural = if one.attempts == 1 { "" } else { "s" };
-                let mut why = format!("message failed after {} attempt{plural}", one.attempts);
-                why.extend(one.error.iter().map(|error| format!(": {error}")));
-                [one.ticket.to_string(), one.chat.clone(), why, time(one.at_ms)]
-            });
-            let replies = given.replies.iter().map(|one| {
-                [
-                    one.id.clone(),
-                    one.chat.clone(),
-                    format!("reply not delivered: {}", one.why),
-                    time(Some(one.at_ms)),
-                ]
-            });
-            return Ok(match given.messages.len() + given.replies.len() {
-                0 => "no dead letters".to_owned(),
-                _ => columns(&["ID", "CHAT", "REASON", "TIME"], messages.chain(replies)),
-            });
-        }
-        Dead::Retry(args) => (args, "retry"),
-        Dead::Drop(args) => (args, "drop"),
-    };
-    for id in &args.ids {
-        client.change("/bot/dead", json!({ "id": id, "action": action })).await?;
-    }
-    let done = if action == "retry" { "queued for retry" } else { "dropped" };
-    match args.call.json {
-        true => Ok(pretty(&json!({ "done": args.ids }))),
-        false => Ok(format!("{}: {done}", args.ids.join(", "))),
-    }
 }
 
 /// `chat`.

@@ -224,7 +224,10 @@ fn pass_handler(
         node.arguments.push(format!("--handler-turn-url={url}"));
     }
     let mut variables = vec![("BOTMESH_HANDLER_URL", Some(handler.url.to_string()))];
-    if let Some(secret) = &handler.secret {
+    if let Some(file) = &handler.secret_file {
+        variables.push((SECRET_VARIABLE, None));
+        variables.push(("BOTMESH_HANDLER_SECRET_FILE", Some(file.display().to_string())));
+    } else if let Some(secret) = &handler.secret {
         variables.push((SECRET_VARIABLE, Some(secret.clone())));
         variables.push(("BOTMESH_HANDLER_SECRET_FILE", None));
     }

@@ -1,7 +1,7 @@
 //! The settings of an HTTP handler. They are not fields of `Settings`, which programs construct by listing its fields.
 
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use reqwest::Url;
 
@@ -12,6 +12,8 @@ use super::{Error, Layers, values};
 pub(crate) struct HandlerSettings {
     pub(crate) url: Option<Url>,
     pub(crate) secret: Option<String>,
+    /// The file that `secret` was read from.
+    pub(crate) secret_file: Option<PathBuf>,
     pub(crate) turn_url: Option<Url>,
 }
 
@@ -21,7 +23,7 @@ impl HandlerSettings {
         let url = layers.read("handler_url", |text| http_url(text, "http://127.0.0.1:3000"))?;
         let turn_url = layers
             .read("handler_turn_url", |text| http_url(text, "http://n1.internal:8101/turn"))?;
-        let secret = secret(layers)?;
+        let (secret, file) = secret(layers)?.unzip();
         if secret.is_none() && url.as_ref().is_some_and(|url| !is_loopback_url(url)) {
             return Err(Error::Missing {
                 key: "handler_secret",
@@ -30,7 +32,7 @@ impl HandlerSettings {
                       BOTMESH_HANDLER_SECRET to it for both the nodes and the handler",
             });
         }
-        Ok(Self { url, secret, turn_url })
+        Ok(Self { url, secret, secret_file: file.flatten(), turn_url })
     }
 }
 
@@ -57,8 +59,8 @@ fn http_url(text: &str, example: &str) -> Result<Url, String> {
     Ok(url)
 }
 
-/// Returns the secret from the source with the higher precedence.
-fn secret(layers: &Layers) -> Result<Option<String>, Error> {
+/// Returns the secret from the source with the higher precedence, and its file if it has one.
+fn secret(layers: &Layers) -> Result<Option<(String, Option<PathBuf>)>, Error> {
     const INLINE: &str = "handler_secret";
     const FILE: &str = "handler_secret_file";
     let is_inline = match (layers.place(INLINE), layers.place(FILE)) {
@@ -69,14 +71,16 @@ fn secret(layers: &Layers) -> Result<Option<String>, Error> {
         (inline, _) => inline.is_some(),
     };
     if !is_inline {
-        return layers.read(FILE, |text| secret_in(&values::path(text)?)).map_err(|mut error| {
+        let read =
+            |text: &str| values::path(text).and_then(|path| Ok((secret_in(&path)?, Some(path))));
+        return layers.read(FILE, read).map_err(|mut error| {
             if let Error::Impossible { value, .. } = &mut error {
                 *value = values::unless_secret(value).to_owned();
             }
             error
         });
     }
-    layers.read(INLINE, |text| Ok(text.to_owned())).map_err(|mut error| {
+    layers.read(INLINE, |text| Ok((text.to_owned(), None))).map_err(|mut error| {
         if let Error::Impossible { value, .. } = &mut error {
             "***".clone_into(value);
         }

@@ -18,7 +18,7 @@ use super::wire::request::{self, Conversation, Request};
 use crate::bot::calls::tally::Halt;
 use crate::bot::conversation::core::Core;
 use crate::bot::conversation::position::HANDLER_FLOW;
-use crate::bot::error::ServiceFailure;
+use crate::bot::error::{CONVERSATION_STEP, ServiceFailure};
 use crate::bot::{BoxError, Convo, FlowId, Next, Result, Steps};
 
 pub(super) const FLOW: FlowId<Start> = FlowId::new(HANDLER_FLOW);
@@ -33,7 +33,7 @@ impl Steps for At {
     }
 
     fn name(self) -> &'static str {
-        "conversation"
+        CONVERSATION_STEP
     }
 
     fn index(self) -> usize {

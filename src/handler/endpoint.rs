@@ -15,6 +15,7 @@ use hyper::{Method, Request, Uri};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{Client, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use parking_lot::RwLock;
 use reqwest::Url;
 
 use super::error::HandlerSetupError;
@@ -37,7 +38,8 @@ pub(super) struct Endpoint {
     uri: Uri,
     /// The URL without its query, for errors.
     pub(super) shown: String,
-    secret: Option<Secret>,
+    /// Each request is signed with all of these.
+    keys: RwLock<Vec<Secret>>,
     client: Client<Connector, Full<Bytes>>,
 }
 
@@ -50,7 +52,9 @@ impl Endpoint {
             return Err(invalid("https requires the `tls` feature; enable it, or use http".into()));
         }
         let uri = url.as_str().parse::<Uri>().map_err(|error| invalid(error.to_string()))?;
-        let secret = secret.map(key).transpose()?;
+        // Earlier releases accept any number of lines as one secret.
+        let read = |text| keys(text).or_else(|error| key(text).map(|key| vec![key]).or(Err(error)));
+        let keys = RwLock::new(secret.map(read).transpose()?.unwrap_or_default());
         if secret.is_none() && !is_loopback(&url) {
             return Err(HandlerSetupError::SecretRequired { url: shown });
         }
@@ -58,7 +62,12 @@ impl Endpoint {
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
             .build(connector());
-        Ok(Self { uri, shown, secret, client })
+        Ok(Self { uri, shown, keys, client })
+    }
+
+    pub(super) fn set_secret(&self, secret: &str) -> Result<(), HandlerSetupError> {
+        *self.keys.write() = keys(secret)?;
+        Ok(())
     }
 
     /// Sends a request. Dropping the future or the response's body closes the connection.
@@ -73,9 +82,16 @@ impl Endpoint {
         if let Some(context) = crate::trace::current() {
             request = request.header("traceparent", context.to_string());
         }
-        if let Some(secret) = &self.secret {
+        if let Some((first, others)) = self.keys.read().split_first() {
             let id = format!("msg_{}", crate::env::uuid().simple());
-            for (name, value) in signing::headers(secret, &id, &body, SystemTime::now()) {
+            let now = SystemTime::now();
+            let mut headers = signing::headers(first, &id, &body, now);
+            let [.., (_, signatures)] = &mut headers;
+            for key in others {
+                let [.., (_, signature)] = signing::headers(key, &id, &body, now);
+                signatures.extend([" ", &signature]);
+            }
+            for (name, value) in headers {
                 request = request.header(name, value);
             }
         }
@@ -117,6 +133,18 @@ pub(super) fn root_cause(mut error: &dyn Error) -> String {
 fn is_loopback(url: &Url) -> bool {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
+}
+
+/// Returns the keys of one secret, or of two on separate lines.
+fn keys(text: &str) -> Result<Vec<Secret>, HandlerSetupError> {
+    match text.lines().map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>()[..] {
+        [] | [_] => Ok(vec![key(text)?]),
+        // An older SDK reads both lines as one secret.
+        [one, other] => Ok([key(one)?, key(other)?].into_iter().chain(key(text).ok()).collect()),
+        _ => Err(HandlerSetupError::Secret {
+            why: "it has more than two lines; remove the oldest secret",
+        }),
+    }
 }
 
 fn key(secret: &str) -> Result<Secret, HandlerSetupError> {

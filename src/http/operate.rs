@@ -2,7 +2,8 @@
 //!
 //! | request | response |
 //! |---|---|
-//! | `GET /bot/dead[?after=NEXT]` | `{messages: [{ticket, id, chat, attempts, at_ms?, error?}], replies: [{id, chat, why, at_ms}], next?}`; up to 1,000 replies per page |
+//! | `GET /bot/dead[?after=NEXT]` | `{messages: [{ticket, id, chat, attempts, at_ms?, error?}], replies: [{id, chat, why, at_ms}], evicted?, next?}`; up to 1,000 of each per page |
+//! | `POST /bot/dead/retry` `{chat?, since_ms?, dry_run?, next?}` | `{retried, skipped, next?}` for one page of messages |
 //! | `POST /bot/dead` `{id, action: "retry" or "drop"}` | `{done}`; for a message, pass its ticket as `id` |
 //! | `GET /bot/chat?key=KEY[&all]` | the chat's status; with `all`, also its stored data, including message text |
 
@@ -11,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -20,6 +21,7 @@ use crate::bot::Bot;
 use crate::bot::services::dead_causes;
 use crate::group::{Group, look};
 use crate::provider::webhook::form_pairs;
+use crate::store::DeadLetterQuery;
 use crate::types::{ChatKey, Prefix, TicketId};
 
 /// Undelivered replies on one page of `GET /bot/dead`.
@@ -77,6 +79,7 @@ pub(super) fn unread(error: impl std::fmt::Display) -> Problem {
 pub fn router(operated: Operated) -> Router {
     Router::new()
         .route("/bot/dead", get(dead).post(resolve_dead_letter))
+        .route("/bot/dead/retry", post(super::bulk_retry::retry))
         .route("/bot/chat", get(chat))
         .with_state(operated)
 }
@@ -85,14 +88,25 @@ async fn dead(
     State(operated): State<Operated>,
     RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, Problem> {
-    let OperatedBot { bot, .. } = operated.bot()?;
+    let OperatedBot { bot, group, prefix } = operated.bot()?;
     let asked = form_pairs(query.as_deref().unwrap_or_default());
     let after = asked.iter().find(|(name, _)| name == "after").map(|(_, key)| key.as_str());
-    // Dead-lettered messages have a limit of their own, and are all on the first page.
-    let letters = match after {
-        None => bot.store().dead_letter_summaries().await.map_err(unread)?,
-        Some(_) => Vec::new(),
+    // `next` is `TICKET,REPLY`. A part is empty if its list has ended.
+    let (ticket, reply) = match after.map(|after| after.split_once(',').unwrap_or(("", after))) {
+        Some((ticket, reply)) => (ticket.parse().ok().map(TicketId), Some(reply)),
+        None => (None, None),
     };
+    let (mut query, mut letters) =
+        (DeadLetterQuery { after: ticket, ..Default::default() }, Vec::new());
+    if after.is_none() || ticket.is_some() {
+        letters = bot.store().dead_letter_page(&query).await.map_err(unread)?;
+    }
+    query.after = letters.last().map(|letter| letter.ticket);
+    if query.after.is_some()
+        && bot.store().dead_letter_page(&query).await.map_err(unread)?.is_empty()
+    {
+        query.after = None;
+    }
     let tickets: Vec<TicketId> = letters.iter().map(|letter| letter.ticket).collect();
     let causes = dead_causes::read(&*bot.store(), tickets).await.map_err(unread)?;
     let letters = letters.into_iter().map(|letter| {
@@ -107,16 +121,25 @@ async fn dead(
         shown
     });
     let (handle, mut replies, mut next) = (bot.handle(), Vec::new(), None);
-    let visited = handle.visit_undelivered(after, |row, kept| {
-        let (id, chat, why) = (&kept.id, kept.chat.to_string(), kept.reason());
-        replies.push(json!({ "id": id, "chat": chat, "why": why, "at_ms": kept.at_ms }));
-        next = (replies.len() == DEAD_REPLIES_MAX).then_some(row.key);
-        next.is_none()
-    });
-    visited.await.map_err(unread)?;
+    if reply != Some("") {
+        let visited = handle.visit_undelivered(reply, |row, kept| {
+            let (id, chat, why) = (&kept.id, kept.chat.to_string(), kept.reason());
+            replies.push(json!({ "id": id, "chat": chat, "why": why, "at_ms": kept.at_ms }));
+            next = (replies.len() == DEAD_REPLIES_MAX).then_some(row.key);
+            next.is_none()
+        });
+        visited.await.map_err(unread)?;
+    }
     let mut page = json!({ "messages": letters.collect::<Vec<_>>(), "replies": replies });
+    if let Some(ticket) = query.after {
+        next = Some(format!("{ticket},{}", next.unwrap_or_default()));
+    }
     if let Some(next) = next {
         page["next"] = next.into();
+    }
+    let evictions = look(&**group, |machine| machine.evictions(prefix));
+    if evictions.count > 0 {
+        page["evicted"] = json!(evictions);
     }
     Ok(Json(page))
 }

@@ -178,6 +178,17 @@ macro_rules! pass_on {
                 let $this = self;
                 $inner.dead_letter_summaries().await
             }
+            async fn dead_letter_page(
+                &self,
+                query: &$crate::store::DeadLetterQuery,
+            ) -> Result<Vec<DeadLetter>, StoreError> {
+                let $this = self;
+                $inner.dead_letter_page(query).await
+            }
+            fn attempts_max(&self) -> Option<u32> {
+                let $this = self;
+                $inner.attempts_max()
+            }
             async fn settle_dead_letter(
                 &self,
                 ticket: TicketId,

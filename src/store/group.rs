@@ -12,7 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use super::dead_letters::select;
+use super::dead_letters::{Letters, select};
 use super::errors::{check_rekey, check_sizes, failed, refused, took_effect};
 use super::{
     Authority, Claim, CommitError, Consistency, DeadLetterQuery, Feature, FencedLock, Op,
@@ -466,15 +466,11 @@ impl Store for GroupStore {
     }
 
     async fn dead_letters(&self) -> Result<Vec<DeadLetter>, StoreError> {
-        self.barrier().await?;
-        let query = || Query::DeadLetters(self.prefix.clone());
-        self.look_up(|machine| machine.dead_letters(&self.prefix), query).await
+        Letters::new(None, true).all(self).await
     }
 
     async fn dead_letter_summaries(&self) -> Result<Vec<DeadLetter>, StoreError> {
-        self.barrier().await?;
-        let query = || Query::DeadLetters(self.prefix.clone());
-        self.look_up(|machine| machine.dead_letter_summaries(&self.prefix), query).await
+        Letters::new(None, false).all(self).await
     }
 
     async fn dead_letter_page(

@@ -130,7 +130,7 @@ row_kinds! {
     FILES = ("files", FILE_ROWS, Owner::Bot);
     BROADCASTS = ("broadcast_progress", "botmesh.broadcast/", Owner::Bot);
     BROADCAST_EDITS = ("broadcast_edits", "botmesh.broadcast-edited/", Owner::Bot);
-    /// The earliest time of the next attempt at a message or job, or a message's count of crashes. It names no chat, and expires.
+    /// The earliest time of the next attempt at a message or job, or a note about a message's failed attempts. It names no chat, and expires.
     RETRY_DELAYS = ("retry_delays", "botmesh.retry/", Owner::Bot);
     /// Never stored: a write to this key changes a journaled message. See `store/waiting.rs`.
     AMENDMENTS = ("amendments", AMEND_ROWS, Owner::Bot);

@@ -23,7 +23,7 @@ fn run(command: &mut Command) -> String {
 }
 
 /// Compiles all TypeScript into a directory of one test. Returns `None` if a program is missing.
-fn build(test: &str) -> Option<PathBuf> {
+pub(crate) fn build(test: &str) -> Option<PathBuf> {
     for program in ["node", "tsc", "python3"] {
         if Command::new(program).arg("--version").output().is_err() {
             println!("SKIPPED: {program} is not installed");

@@ -31,6 +31,7 @@ from .errors import (
     RefusedError,
     RetryAfter,
     RevisionMismatchError,
+    ServiceDown,
     TooLongError,
     UnstorableResult,
 )
@@ -62,6 +63,7 @@ __all__ = [
     "RetryAfter",
     "RevisionMismatchError",
     "Sendable",
+    "ServiceDown",
     "Shared",
     "Signal",
     "Streamed",

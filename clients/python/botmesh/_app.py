@@ -10,9 +10,11 @@ from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any
 
 from . import _signature, _tasks
-from ._exceptions import describe, leaves, may_retry
+from ._diagnosis import outage_of, place_of
+from ._exceptions import ERROR_CHARACTERS_MAX, describe, leaves, may_retry
 from ._json import encode, present
 from ._operations import Connections, Mismatch, Operations, log
+from ._secret import Secret
 from .errors import NoRetry, OperationError, RetryAfter, UnstorableResult
 
 Scope = MutableMapping[str, Any]
@@ -28,10 +30,18 @@ class Failure(Exception):
     """An error response."""
 
     def __init__(
-        self, status: int, message: str, retry: bool = True, code: str | None = None, **headers: str
+        self,
+        status: int,
+        message: str,
+        retry: bool = True,
+        code: str | None = None,
+        details: dict[str, Any] | None = None,
+        **headers: str,
     ) -> None:
         self.status, self.headers = status, headers
-        self.body = encode({"error": present(message=message, retry=retry, code=code)})
+        self.body = encode(
+            {"error": present(message=message, retry=retry, code=code, **(details or {}))}
+        )
 
 
 class App:
@@ -41,9 +51,9 @@ class App:
         self,
         manifest: dict[str, Any],
         handle: Callable[[dict[str, Any], Operations], Run],
-        key: bytes | None,
+        secret: Secret | None,
     ) -> None:
-        self.key = key
+        self.secret = secret
         self.is_loopback = False
         """Whether the server is known to listen only on loopback, and so needs no secret."""
         self.is_draining = False
@@ -101,8 +111,8 @@ class App:
         return await self._turn(body, headers.get("traceparent"), receive)
 
     def _authentication_fault(self, headers: dict[str, str], body: bytes) -> str | None:
-        if self.key:
-            return _signature.fault(self.key, headers, body)
+        if self.secret:
+            return _signature.fault(self.secret.keys(), headers, body)
         # A web page can reach a loopback port too, but its browser then sends `Origin`.
         if self.is_loopback and "origin" not in headers:
             return None
@@ -151,7 +161,7 @@ async def _outcome(run: Run, operations: Operations) -> bytes | Failure:
         if isinstance(error, KeyboardInterrupt):
             raise
         if not operations.ended:
-            return _failure_of(error, operations.chat_hash)
+            return _failure_of(error, operations)
         if isinstance(operations.outcome, Exception):
             operations.outcome.__traceback__ = error.__traceback__
     else:
@@ -159,7 +169,7 @@ async def _outcome(run: Run, operations: Operations) -> bytes | Failure:
             operations.has_returned = True
             return response
     if isinstance(operations.outcome, Exception):
-        return _failure_of(operations.outcome, operations.chat_hash)
+        return _failure_of(operations.outcome, operations)
     if operations.outcome is not None:
         return operations.outcome
     # A deploy check interrupts the handler at its first new operation.
@@ -168,8 +178,12 @@ async def _outcome(run: Run, operations: Operations) -> bytes | Failure:
     return Failure(500, str(operations.ended))
 
 
-def _failure_of(error: BaseException, chat_hash: str) -> Failure:
-    first = leaves(error)[0]
+def _failure_of(error: BaseException, operations: Operations) -> Failure:
+    if outage := outage_of(error, operations.outages):
+        # The node logs the outage, and limits the rate of those lines.
+        message = str(outage)[:ERROR_CHARACTERS_MAX].encode(errors="replace").decode()
+        return Failure(500, message, code="service_down", details={"service": str(outage.service)})
+    first, chat_hash = leaves(error)[0], operations.chat_hash
     if isinstance(first, RetryAfter):
         return Failure(429, str(first), retry_after=str(math.ceil(first.seconds)))
     if isinstance(first, Mismatch):
@@ -186,7 +200,7 @@ def _failure_of(error: BaseException, chat_hash: str) -> Failure:
         # During a deployment, the next attempt can reach a process that has the conversation.
         return Failure(500, str(first), first.code == "unknown_conversation", first.code)
     retry = may_retry(first) and not isinstance(first, (NoRetry, UnstorableResult))
-    return Failure(500, describe(first), retry)
+    return Failure(500, describe(first), retry, details={"place": place_of(first)})
 
 
 async def _read_body(receive: Receive) -> bytes:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import os
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, Literal, Optional, TypeVar, Union
@@ -15,7 +14,7 @@ from ._conversation import Conversation
 from ._exceptions import Declared, ErrorTypes
 from ._json import STATE_BYTES_MAX, Duration, check, check_stored, milliseconds, present
 from ._operations import Mismatch, Operations
-from ._signature import key_of
+from ._secret import Secret
 from .errors import NoRetry
 
 Handler = Callable[[Context], Awaitable[Optional[Sendable]]]
@@ -31,14 +30,16 @@ COMMAND = re.compile(r"\s*/([^\s@]+)(?:@\S*)?(?:\s+(.*))?", re.DOTALL)
 class Bot:
     """A bot whose handlers run in this process. It is also an ASGI application.
 
-    `secret` verifies the nodes' requests, and defaults to `BOTMESH_HANDLER_SECRET`. `keep_history`
+    `secret` verifies the nodes' requests, and defaults to `BOTMESH_HANDLER_SECRET`, or else to
+    the contents of `BOTMESH_HANDLER_SECRET_FILE`, which is reloaded. `keep_history`
     is the number of messages that `history()` returns. `failure_message` is sent if every attempt
     fails. `timeout` limits one run of a handler. With `gather`, messages that arrive within that
     duration of each other are handled in one turn. The words in `stop_on` stop a running answer.
     `time_zone` is the IANA name of the zone in which answers such as "tomorrow" are read. With
     `require_mention`, messages in group chats are ignored unless they address the bot.
     `held_message` replaces the notice that the user of a held conversation receives. `errors` and
-    `definite_errors` are added to the `errors` and `definite` of every `once`.
+    `definite_errors` are added to the `errors` and `definite` of every `once`. The exception
+    classes in `outages` act like `ServiceDown`.
 
     A handler can return content, which is sent as its last reply.
     """
@@ -57,10 +58,10 @@ class Bot:
         held_message: str | None = None,
         errors: ErrorTypes = (),
         definite_errors: ErrorTypes = (),
+        outages: ErrorTypes = (),
     ) -> None:
-        if secret is None:
-            secret = os.environ.get("BOTMESH_HANDLER_SECRET") or None
-        self._key = None if secret is None else key_of(secret)
+        self._secret = Secret.configured(secret)
+        self._outages = Declared().plus(outages, ()).errors
         self._options = present(
             keep_history=keep_history,
             failure_message=failure_message,
@@ -169,11 +170,11 @@ class Bot:
         """
         from ._server import run  # Programs that only coordinate do not load uvicorn.
 
-        run(App(self._manifest(), self._handle, self._key), host, port)
+        run(App(self._manifest(), self._handle, self._secret), host, port)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serves one ASGI request. A mounted bot always requires a secret."""
-        self._mounted = self._mounted or App(self._manifest(), self._handle, self._key)
+        self._mounted = self._mounted or App(self._manifest(), self._handle, self._secret)
         await self._mounted(scope, receive, send)
 
     def _route(self, matches: Callable[[Context], object]) -> Callable[[H], H]:
@@ -208,6 +209,7 @@ class Bot:
         self, request: dict[str, Any], operations: Operations
     ) -> Callable[[], Awaitable[dict[str, Any]]]:
         """Reads a request, and returns the function that runs its handler."""
+        operations.outages = self._outages
         kind = Conversation if request.get("conversation") else Context
         ctx = kind(request, operations, self._name_of, self._declared)
         return lambda: self._respond(request, ctx)

@@ -19,6 +19,7 @@ from typing import Any, NoReturn, TypeVar
 from urllib.parse import quote, urlsplit
 
 from . import _tasks
+from ._diagnosis import outage_of
 from ._http import Answer, Broken, Node
 from ._json import encode
 from ._transcript import Transcript, tag_of
@@ -112,6 +113,8 @@ class Operations:
         self.outcome: bytes | Exception | None = None
         """The response or error of a turn that has ended, which overrides the handler's."""
         self.has_returned = False
+        self.outages: tuple[type[Exception], ...] = ()
+        """The exception classes that the author has declared as outages."""
         self.failures = 0
         """The number of calls that have failed in this run, including replayed ones."""
         self.waits: list[Any] = []
@@ -142,6 +145,12 @@ class Operations:
         """Fails the turn with an error that the handler cannot swallow."""
         self.end(str(error), error)
         raise TurnEnded(self.ended)
+
+    def end_if_outage(self, error: BaseException) -> None:
+        """Ends the turn if a call has met an outage, so that the call is not recorded as failed."""
+        if outage := outage_of(error, self.outages):
+            self.end(f"the service {outage.service!r} is down", outage)
+            raise TurnEnded(self.ended)
 
     def report_late(self, op: str) -> None:
         """Logs an operation that the handler did not wait for."""

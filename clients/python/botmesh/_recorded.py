@@ -95,6 +95,7 @@ class Once:
             await self._end_with(describe(error), error_data=data, exact=is_timeout)
             raise
         except Exception as error:
+            self.operations.end_if_outage(error)
             fields, rebuilt = _exceptions.record(error, self.declared)
             await self._end_with(describe(error), **fields)
             raise rebuilt from error.__cause__

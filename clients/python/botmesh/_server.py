@@ -55,7 +55,7 @@ def run(app: App, host: str | None, port: int | None) -> None:
         raise ValueError(f"invalid BOTMESH_HANDLER_LISTEN {listen!r}: use HOST:PORT")
     host = default_host.strip("[]") if host is None else host
     app.is_loopback = _is_loopback(host)
-    if not (app.key or app.is_loopback):
+    if not (app.secret or app.is_loopback):
         raise ValueError(f"listening on {host!r} requires a secret: set BOTMESH_HANDLER_SECRET")
     with suppress(KeyboardInterrupt):
         Server(app, host, int(default_port) if port is None else port).run()

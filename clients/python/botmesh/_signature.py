@@ -32,7 +32,7 @@ def sign(key: bytes, request_id: str, timestamp: str, body: bytes) -> str:
     return "v1," + base64.b64encode(hmac.digest(key, signed, "sha256")).decode()
 
 
-def fault(key: bytes, headers: Mapping[str, str], body: bytes) -> str | None:
+def fault(keys: list[bytes], headers: Mapping[str, str], body: bytes) -> str | None:
     """Returns the reason to reject a request, or `None` if its signature is valid."""
     for name in HEADERS:
         if name not in headers:
@@ -42,7 +42,8 @@ def fault(key: bytes, headers: Mapping[str, str], body: bytes) -> str | None:
         return "invalid webhook-timestamp: use seconds since 1970"
     if abs(time.time() - int(timestamp)) > TOLERANCE_SECONDS:
         return "webhook-timestamp is more than five minutes off: synchronize the clocks"
-    expected = sign(key, request_id, timestamp, body).encode()
-    if any(hmac.compare_digest(expected, one) for one in signatures.encode().split()):
-        return None
+    for key in keys:
+        expected = sign(key, request_id, timestamp, body).encode()
+        if any(hmac.compare_digest(expected, one) for one in signatures.encode().split()):
+            return None
     return "invalid webhook-signature: give the nodes and the handler the same secret"

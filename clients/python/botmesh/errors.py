@@ -126,3 +126,15 @@ class RetryAfter(BotmeshError):
             raise ValueError(f"invalid retry delay {seconds!r}: use a number of seconds, 0 or more")
         self.seconds = seconds
         super().__init__(message)
+
+
+class ServiceDown(BotmeshError):
+    """Raise this to make the message wait until a service is available, without using attempts.
+
+    The chat's later messages wait behind it. `service` is a constant name, such as `database`.
+    If it escapes from the function of a recorded call or stream, the turn ends at once.
+    """
+
+    def __init__(self, service: str, cause: object = "no details") -> None:
+        self.service = service
+        super().__init__(str(cause))

@@ -15,8 +15,8 @@ from contextlib import ExitStack
 from ._app import App
 from ._bot import Bot
 from ._local import RETRY_SECONDS, START_SECONDS, LocalNode, User, new_secret
+from ._secret import Secret
 from ._server import Server
-from ._signature import key_of
 
 __all__ = ["TestBot", "User"]
 
@@ -46,7 +46,7 @@ class TestBot:
             listener = cleanup.enter_context(socket.socket(proto=socket.IPPROTO_TCP))
             listener.bind(("127.0.0.1", 0))
             listener.listen()
-            self._app = App(self._bot._manifest(), self._bot._handle, key_of(secret))
+            self._app = App(self._bot._manifest(), self._bot._handle, Secret(secret))
             server = Server(self._app)
             thread = threading.Thread(target=server.run, args=([listener],), daemon=True)
             thread.start()

@@ -30,6 +30,7 @@ export {
   NoRetryError,
   OperationError,
   RetryAfterError,
+  ServiceDownError,
   TooLongError,
   TurnEndedError,
 } from './bot/errors.js'

@@ -53,6 +53,7 @@ declare module 'node:crypto' {
 declare module 'node:fs' {
   export function existsSync(path: string): boolean
   export function mkdtempSync(prefix: string): string
+  export function readFileSync(path: string, encoding: 'utf8'): string
   export function rmSync(
     path: string,
     options: { recursive: true; force: true; maxRetries: number },

@@ -20,3 +20,7 @@ declare module 'node:assert/strict' {
 declare module 'node:module' {
   export function createRequire(url: string): (name: string) => unknown
 }
+
+declare module 'node:fs' {
+  export function appendFileSync(path: string, text: string): void
+}

@@ -59,7 +59,7 @@ test('the example of the Standard Webhooks libraries verifies', () => {
   }
   const key = parseSecret('whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n')
   const fault = (body: string): string | undefined =>
-    signatureFault(key, (name) => headers[name], encode(body), 1614265330_000)
+    signatureFault([key], (name) => headers[name], encode(body), 1614265330_000)
   equal(fault('{"test": 2432232314}'), undefined)
   match(fault('{"test": 2432232315}') ?? '', /invalid webhook-signature/)
 })

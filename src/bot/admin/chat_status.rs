@@ -7,6 +7,7 @@ use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::operator::{CallStatus, StartedCall};
 use crate::bot::handle::BotHandle;
 use crate::provider::{Body, room};
+use crate::store::dead_letters::Letters;
 use crate::store::row_kinds::HANDOFFS;
 use crate::store::{Consistency, Store, StoreError};
 use crate::types::{ChatKey, TicketId};
@@ -148,8 +149,7 @@ impl BotHandle {
             unsent.extend(ours.map(|entry| entry.id));
         }
         let key = chat.to_string();
-        let letters = store.dead_letter_summaries().await?.into_iter();
-        let letters = letters.filter(|letter| letter.record.chat == key);
+        let letters = Letters::new(Some(chat), false).all(&**store).await?.into_iter();
         let mut undelivered = Vec::new();
         self.visit_undelivered(None, |_, kept| {
             undelivered.extend((kept.chat == *chat).then_some(kept.id));

@@ -3,7 +3,7 @@
 //! Every write is a compare-and-set of the whole row. If its outcome is unknown, or its future is dropped, the copy
 //! stays marked as stale and is read again before the next use.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -88,6 +88,8 @@ pub(crate) struct Ledger {
     pub(crate) awaiting_checkpoint: Mutex<Vec<oneshot::Sender<()>>>,
     /// Whether the turn is a deploy check, which makes no call.
     pub(crate) is_check: AtomicBool,
+    /// The key of each repeatable call that this host has made, and whether its outcome is recorded.
+    pub(crate) made: Mutex<BTreeMap<String, bool>>,
 }
 
 #[derive(Default)]

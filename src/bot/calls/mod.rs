@@ -24,6 +24,7 @@ mod key;
 pub(crate) mod ledger;
 pub(crate) mod matching;
 pub(crate) mod once;
+pub(crate) mod open_calls;
 mod overlap;
 pub(crate) mod position;
 pub(crate) mod record;

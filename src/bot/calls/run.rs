@@ -332,9 +332,16 @@ impl Attempt<'_> {
         host.permit().valid().await;
         self.check(host)?;
         self.failure = Some("the call was canceled".to_owned());
+        let repeatable =
+            (!at_most_once && !is_stream && !is_read(&self.place.name)).then(|| key.clone());
+        let note = |is_finished| {
+            host.ledger().made.lock().extend(repeatable.clone().zip(Some(is_finished)))
+        };
+        note(false);
         match self.perform(perform, key, is_stream).await {
             Ok((result, with)) => {
                 self.finish(Outcome::Done { result_type, result: result.clone() }, &with).await?;
+                note(true);
                 Ok(Some(result))
             }
             Err(error) => {
@@ -343,6 +350,7 @@ impl Attempt<'_> {
                 if effect != Effect::Unknown {
                     let (result_type, result) = (FINAL_FAILURE.to_owned(), String::new());
                     self.finish(Outcome::Done { result_type, result }, &[]).await?;
+                    note(true);
                     (self.failure, self.succeeded) = (None, effect == Effect::Nothing);
                 }
                 Err(error)

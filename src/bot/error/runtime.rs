@@ -42,6 +42,17 @@ fn raise_timeout(is_default: bool) -> &'static str {
     }
 }
 
+/// The only step of an HTTP handler's conversations.
+pub(crate) const CONVERSATION_STEP: &str = "conversation";
+
+/// Names a step as its author knows it.
+pub(crate) fn step_place(flow: &str, step: &str) -> String {
+    match step {
+        CONVERSATION_STEP => format!("the conversation {flow}"),
+        _ => format!("step {step} of flow {flow}"),
+    }
+}
+
 /// Returns the end of a sentence about a timeout, which names the call that was running.
 pub(crate) fn during_call(call: Option<&str>) -> String {
     call.map(|name| format!(" during the recorded call {name:?}")).unwrap_or_default()
@@ -72,7 +83,8 @@ pub enum RuntimeError {
     },
     /// A step returned an error. With durability, the message is retried.
     #[error(
-        "step {step} of flow {flow} failed for {chat} (attempt {attempt}): {source}; {}",
+        "{} failed for {chat} (attempt {attempt}): {source}; {}",
+        step_place(.flow, .step),
         outcome(.source)
     )]
     Step {

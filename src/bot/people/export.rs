@@ -9,8 +9,9 @@ use super::chat_rows::{ChatData, Reach};
 use super::recipients;
 use crate::bot::calls::record;
 use crate::provider::ReplyList;
+use crate::store::StoreError;
+use crate::store::dead_letters::Letters;
 use crate::store::row_kinds::{ALL, CALLS, Owner, RowKind};
-use crate::store::{DeadLetter, StoreError};
 
 /// Replies shown.
 const REPLIES_MAX: usize = 1_000;
@@ -115,11 +116,9 @@ impl ChatData<'_> {
                 }
             }
             Owner::DeadLetters => {
-                let is_ours = |letter: &DeadLetter| letter.record.chat == chat.to_string();
-                if store.dead_letter_summaries().await?.iter().any(is_ours) {
-                    for letter in store.dead_letters().await?.into_iter().filter(is_ours) {
-                        list.push(&shown(&letter.record.body));
-                    }
+                let mut letters = Letters::new(Some(chat), true);
+                while let Some(page) = letters.next_page(store).await? {
+                    page.iter().for_each(|letter| list.push(&shown(&letter.record.body)));
                 }
             }
         }

@@ -7,7 +7,10 @@ use super::access::Listed;
 use super::batch::{Batch, retry_conflicts, ttl_left, unread};
 use super::chat_rows::{ChatData, Found, Reach};
 use super::{recipients, reminder_rows};
+use crate::bot::calls::open_calls;
+use crate::machine::calls::first_ticket;
 use crate::provider::{RowOwner, room};
+use crate::store::dead_letters::Letters;
 use crate::store::row_kinds::{
     ACCESS, ALL, DEAD_LETTERS, DEFERRED, Owner, RECIPIENTS, REMINDERS, RowKind,
 };
@@ -73,10 +76,14 @@ impl ChatData<'_> {
                 batch.add(list.iter().map(clear_reply_list).collect()).await?;
             }
             Owner::DeadLetters => {
-                let key = self.chat.to_string();
-                for letter in self.store.dead_letter_summaries().await.map_err(unread)? {
-                    if letter.record.chat == key {
+                let mut letters = Letters::new(Some(self.chat), true);
+                while let Some(page) = letters.next_page(self.store).await.map_err(unread)? {
+                    for letter in page {
                         self.store.settle_dead_letter(letter.ticket, false).await?;
+                        let row = open_calls::row(
+                            first_ticket(&letter.record.body).unwrap_or(letter.ticket).0,
+                        );
+                        batch.add(vec![Op::Delete { row, expect: Expect::Any }]).await?;
                     }
                 }
             }

@@ -13,7 +13,6 @@
 //! | `send_state` | which chats are being sent to, and how far |
 //! | `tries` | paces and limits the retries of a reply |
 //! | `backlog` | counts unsent replies, and warns about failing ones |
-//! | `open_calls` | stores the unfinished calls of failed messages |
 //! | `dead_causes` | stores the time and error of dead letters |
 //! | `gate` | applies the platform's rate limits, and lets urgent messages go first |
 //! | `outgoing` | the hooks for outgoing messages |
@@ -29,7 +28,6 @@ mod hand_on;
 pub(crate) mod health;
 pub(crate) mod intake;
 pub(crate) mod live_chats;
-pub(crate) mod open_calls;
 pub(crate) mod outgoing;
 pub(crate) mod recent;
 pub(crate) mod retry_delay;

@@ -21,7 +21,9 @@ use crate::bot::conversation::lent_turn::LentTurn;
 use crate::bot::conversation::log::{Closure, Log};
 use crate::bot::conversation::recorder::Recorder;
 use crate::bot::conversation::timeouts::Due;
-use crate::bot::error::{BoxError, ConvoError, EnterError, RuntimeError, ServiceFailure};
+use crate::bot::error::{
+    BoxError, ConvoError, EnterError, RuntimeError, ServiceFailure, step_place,
+};
 use crate::bot::events::Event;
 use crate::bot::services::live_chats::Live;
 use crate::content::Content;
@@ -281,11 +283,12 @@ impl TurnRun {
     fn ended(&self, run: Run, driven: Driven<Ended>, again: bool) -> End {
         let Run { live, .. } = run;
         let core = live.core.clone();
-        let (flow, step) = (live.flow.plan.name, core.step().0);
+        let name = core.name(live.flow.plan.name);
+        let (flow, step) = (name.as_str(), core.step().0);
         match driven {
             Driven::Waits => End::Waits(live),
             Driven::Aborted(reason) => {
-                self.scope.report_timeout(reason, format!("step {step} of flow {flow}"));
+                self.scope.report_timeout(reason, step_place(flow, step));
                 core.interrupt(ConvoError::LeaseLost { chat: self.chat(), reason });
                 End::Lost(reason)
             }
@@ -325,7 +328,7 @@ impl TurnRun {
                 step_failed(again, self.step_error(flow, step, why.into()))
             }
             Driven::Panicked(what) => {
-                let place = format!("step {step} of flow {flow}");
+                let place = step_place(flow, step);
                 match self.panicked(place, what) {
                     End::Failed(error) => step_failed(again, error),
                     end => end,
@@ -364,7 +367,7 @@ impl TurnRun {
         content: impl Into<Content>,
     ) {
         if let Err(source) = core.say_in(&*self.scope, content.into()).await {
-            let error = self.step_error(flow, core.step().0, source.into());
+            let error = self.step_error(&core.name(flow), core.step().0, source.into());
             self.scope.report(error);
         }
     }

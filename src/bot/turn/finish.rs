@@ -11,6 +11,7 @@ use super::effects::{Effects, sends};
 use super::failure_notice::tell_of_failure;
 use super::gather::Batch;
 use super::kind::Kind;
+use super::last_attempt;
 use super::postpone::{Postponing, Rerun};
 use super::state::{End, TurnRun};
 use crate::bot::chat_state::StagedState;
@@ -57,6 +58,9 @@ impl Finisher<'_> {
     async fn decide(&self, end: End) -> Result<Option<After>, RuntimeError> {
         let scope = &self.run.scope;
         self.measure(&end);
+        if matches!(end, End::Failed(_) | End::Lost(_)) {
+            last_attempt::note_calls(self.run, scope.now() - self.began).await;
+        }
         match end {
             End::Skipped => return Ok(None),
             End::Done => return Ok(Some(After::Untouched)),
@@ -81,6 +85,9 @@ impl Finisher<'_> {
             } else if has_failed && (is_abandoned || self.is_last()) {
                 Box::pin(self.delete_previews()).await;
             }
+        }
+        if matches!(end, End::Lost(LostReason::Settled)) {
+            last_attempt::conclude_if_last(self.run).await;
         }
         // The step may have swallowed the error of a lost turn.
         Ok(match (end, scope.check()) {
@@ -119,7 +126,7 @@ impl Finisher<'_> {
         scope.report_failure(error);
         *scope.effects.lock() = Effects::default();
         self.record_dead_cause().await;
-        // The dead letter's event notifies the user.
+        last_attempt::conclude(runtime, scope).await;
         if runtime.coordinator.give_up_message(scope.turn()).await {
             return None;
         }
@@ -146,6 +153,7 @@ impl Finisher<'_> {
         let is_defect = matches!(error, RuntimeError::Panicked { .. });
         let delay = RetryAfter::requested_by(&error, self.run.runtime.clock.wall_ms());
         self.run.scope.report_failure(error);
+        last_attempt::conclude_if_last(self.run).await;
         if self.retries.is_none() {
             // It does not come again, and what it said was said.
             let (_, said) = self.run.runtime.mode.divide(self.run.scope.take_said());

@@ -11,6 +11,7 @@ use crate::bot::conversation::position::first_id;
 use crate::bot::delivery::gathered::Journaled;
 use crate::bot::delivery::record::{KIND_SIGNAL, OWN_KINDS};
 use crate::bot::error::NoRetry;
+use crate::store::dead_letters::Letters;
 use crate::store::{JournalRecord, Op, StoreError};
 use crate::types::TicketId;
 
@@ -118,16 +119,12 @@ pub(super) async fn has_failed_input(
         };
         is_awaited && retried.or(ticket).is_some_and(|first| first.0 >= opened)
     };
-    let (store, chat) = (&run.runtime.store, run.scope.chat().canonical());
+    let store = &*run.runtime.store;
     let failed = |source| run.scope.read_error(source);
-    let mut letters = store.dead_letter_summaries().await.map_err(failed)?;
-    letters.retain(|letter| letter.record.chat == chat && letter.ticket.0 >= opened);
-    if !letters.is_empty() {
-        letters = store.dead_letters().await.map_err(failed)?;
+    let (mut letters, mut is_pending) = (Letters::new(Some(run.scope.chat()), true), false);
+    while !is_pending && let Some(page) = letters.next_page(store).await.map_err(failed)? {
+        is_pending = page.iter().any(|one| ends_wait(Some(one.ticket), &one.record));
     }
-    let mut is_pending = letters
-        .iter()
-        .any(|one| one.record.chat == chat && ends_wait(Some(one.ticket), &one.record));
     // A letter that has just been retried is behind this deadline.
     scan_queue(run, |_, record| is_pending |= ends_wait(None, record)).await?;
     Ok(is_pending)

@@ -18,7 +18,7 @@ use super::postpone::Rerun;
 use super::runtime::Runtime;
 use super::scope::Scope;
 use super::state::TurnRun;
-use super::{blame, suspects};
+use super::{blame, last_attempt, suspects};
 use crate::bot::delivery::gathered::Journaled;
 use crate::bot::delivery::spans;
 use crate::bot::error::RuntimeError;
@@ -194,7 +194,9 @@ fn retry(runtime: Arc<Runtime>, journaled: JournaledTurn, mut rerun: Rerun, is_r
             let error = RuntimeError::Interrupted { chat: chat.clone(), id, times };
             let (ticket, number) = (Some(turn.ticket()), record.attempts);
             let during = FailedAttempt { ticket, number, text: None };
-            return runtime.events.error_during(Some(chat), error, during);
+            runtime.events.error_during(Some(chat), error, during);
+            runtime.tasks.spawn(last_attempt::conclude_interrupted(runtime.clone(), turn, record));
+            return;
         }
         match times {
             _ if rerun.outage.is_some() => {}

@@ -10,6 +10,8 @@ pub struct Backlog {
     /// The journaled messages, including those that are being handled.
     pub messages: u64,
     pub dead_letters: u64,
+    /// The dead letters that were ever evicted.
+    pub evicted: u64,
     /// The deadlines of chats that have not fired yet.
     pub timers: u64,
     /// The earliest due time among those deadlines.
@@ -22,7 +24,8 @@ impl Machine {
         let channels = || self.index.deadlines.pending.values();
         Backlog {
             messages: self.tables.journal.len(),
-            dead_letters: self.tables.dead.len(),
+            dead_letters: self.tables.dead.len() + self.tables.dead_on_disk.len(),
+            evicted: self.tables.evictions.iter().map(|(_, evictions)| evictions.count).sum(),
             timers: channels().map(|deadlines| deadlines.len() as u64).sum(),
             next_timer_ms: channels().filter_map(BTreeSet::first).map(|(due_ms, _)| *due_ms).min(),
         }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::arrivals::Arrivals;
 use super::command::{IdempotencyKey, QueueKey, QueueKind, SessionKind};
+use super::dead_letters::DeadIndex;
 use super::deadline_rows::DeadlineIndex;
 use super::digest_set::DigestSet;
 use super::facts::{ChatName, Outbox, PrefixId, keys_row};
@@ -69,6 +70,7 @@ pub(crate) struct Index {
     pub(crate) keys_rows: u64,
     /// Deadlines of chats, by when they are due.
     pub(crate) deadlines: DeadlineIndex,
+    pub(crate) dead_letters: DeadIndex,
     /// Message ids, oldest first.
     pub(crate) seen: Arrivals,
     /// Ids of the entries that long outboxes know.
@@ -123,6 +125,7 @@ impl Index {
             let first = keys_row(prefix, "");
             index.keys_rows += tables.rows.range_within(&first, first.pack()).count() as u64;
         }
+        index.dead_letters = DeadIndex::build(tables);
         index.deadlines = DeadlineIndex::build(tables);
         let seen = tables.seen.iter().map(|(id, seen)| (seen.order, id));
         match Arrivals::of(seen, tables.meta.seen) {

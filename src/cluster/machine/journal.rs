@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use super::calls::first_ticket;
 use super::command::{Admit, Authority, Command};
 use super::commit::Draft;
 use super::facts::ChatName;
@@ -195,34 +194,6 @@ impl Machine {
         self.grant_head(&queue, effects);
     }
 
-    fn keep_dead(
-        &mut self,
-        prefix: &Prefix,
-        key: TicketKey,
-        record: Arc<JournalRecord>,
-        effects: &mut Vec<Effect>,
-    ) {
-        self.tables.dead.insert(key, record);
-        let all = TicketKey { prefix: key.prefix, ticket: TicketId(0) }..=TicketKey {
-            prefix: key.prefix,
-            ticket: TicketId(u64::MAX),
-        };
-        let kept: Vec<_> = self.tables.dead.range(all).collect();
-        let max = self.tables.meta.limits.dead_letters_max as usize;
-        let over = kept.len().saturating_sub(max);
-        let oldest: Vec<TicketKey> = kept.iter().take(over).map(|(key, _)| **key).collect();
-        for key in oldest {
-            self.drop_dead(prefix, key, effects);
-        }
-    }
-
-    fn drop_dead(&mut self, prefix: &Prefix, key: TicketKey, effects: &mut Vec<Effect>) {
-        if let Some(record) = self.tables.dead.remove(&key) {
-            let first = first_ticket(&record.body).unwrap_or(key.ticket);
-            self.release_calls(prefix, &record.chat, Some(first), effects);
-        }
-    }
-
     pub(crate) fn dead_letter(
         &mut self,
         prefix: &Prefix,
@@ -231,11 +202,10 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) -> Reply {
         let key = self.prefix_id(prefix).map(|prefix| TicketKey { prefix, ticket });
-        let Some((key, record)) = key.and_then(|key| Some((key, self.tables.dead.get(&key)?)))
+        let Some((key, mut record)) = key.and_then(|key| Some((key, self.dead_record(key)?)))
         else {
             return Reply::UnknownTicket;
         };
-        let mut record = JournalRecord::clone(record);
         if retry {
             let queue = turn_of(prefix, &record.chat);
             self.reap(&queue, effects);
@@ -252,8 +222,8 @@ impl Machine {
                 let granted = effects.len() - usize::from(self.live_ticket(new).grant.is_some());
                 effects.insert(granted, adopted);
             }
+            self.remove_dead(key, &record.chat);
             self.add_to_journal(prefix, new, record);
-            self.tables.dead.remove(&key);
         } else {
             self.drop_dead(prefix, key, effects);
         }

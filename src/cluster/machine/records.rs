@@ -35,7 +35,8 @@ pub struct Limits {
     pub attempts_max: u32,
     /// The maximum number of unsent entries in one chat's outbox.
     pub outbox_unsent_max: u32,
-    /// The maximum number of dead letters per namespace. The oldest is dropped first.
+    /// The maximum number of dead letters per namespace. The oldest is dropped first. From protocol
+    /// version 12, dead letters are stored on disk, and the default value retains 100,000.
     pub dead_letters_max: u32,
     /// The maximum number of namespaces.
     pub prefixes_max: u32,

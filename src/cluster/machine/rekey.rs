@@ -22,11 +22,11 @@ use super::command::{QueueKey, QueueKind, RowKey, Table};
 use super::facts::{ChatName, PrefixId};
 use super::levels::LEVEL_REKEY_HOME;
 use super::limits::check_key;
-use super::records::{JournalRecord, OutboxEntry};
+use super::records::OutboxEntry;
 use super::reply::{Effect, Grant, Limit, Reply};
 use super::state::Machine;
 use super::tables::{Doubt, TicketKey};
-use crate::types::{Prefix, TicketId};
+use crate::types::Prefix;
 
 /// What is below a key, under another.
 struct Move<'a> {
@@ -84,7 +84,7 @@ impl Machine {
         for (chat, name) in self.outboxes_to_move(prefix_id, &way) {
             self.move_outbox(prefix, &chat, name, effects);
         }
-        self.move_dead(prefix_id, &way);
+        self.move_dead(prefix_id, |chat| way.of(chat));
         self.remember_move(prefix, from, to, effects);
         Reply::Done
     }
@@ -286,18 +286,6 @@ impl Machine {
             if let Some(number) = added.filter(|_| in_doubt.contains(&entry.number)) {
                 self.doubt_reply(&to, number);
             }
-        }
-    }
-
-    fn move_dead(&mut self, prefix: PrefixId, way: &Move<'_>) {
-        let key = |ticket| TicketKey { prefix, ticket: TicketId(ticket) };
-        let dead = self.tables.dead.range(key(0)..=key(u64::MAX));
-        let moved = dead.filter_map(|(key, record)| {
-            let chat = way.of(&record.chat)?;
-            Some((*key, JournalRecord { chat, ..JournalRecord::clone(record) }))
-        });
-        for (key, record) in moved.collect::<Vec<_>>() {
-            self.tables.dead.insert(key, Arc::new(record));
         }
     }
 }

@@ -19,7 +19,7 @@ use super::levels::LEVEL;
 use super::paged::{Heads, Location, PageSink, Tree};
 use super::records::{Limits, LoadError};
 use super::state::Machine;
-use super::tables::{FrozenTables, Meta, PAGED, SavePointTables, Tables};
+use super::tables::{FIRST_LATER_PAGED, FrozenTables, Meta, PAGED, SavePointTables, Tables};
 
 const MAGIC: &[u8; 8] = b"BOTMESHS";
 const VERSION: u16 = 1;
@@ -241,8 +241,9 @@ impl Frozen {
 
     /// Writes the pages that `sink` lacks.
     pub(crate) fn write_pages<S: PageSink>(&self, sink: &mut S) -> Result<SavedPages, S::Error> {
-        // Older programs do not know the archive's tables, so those are left out until they are used.
-        let trees = self.tables.trees().filter(|(_, tree)| !tree.is_apart_and_unused());
+        // Older programs do not know the later tables, so those are left out until they are used.
+        let trees =
+            self.tables.trees().filter(|(tag, tree)| *tag < FIRST_LATER_PAGED || !tree.is_unused());
         let trees = trees.map(|(tag, tree)| Ok((tag, tree.clone(), tree.write(tag, sink)?)));
         Ok(SavedPages { trees: trees.collect::<Result<_, _>>()?, evicted: 0, from: Arc::default() })
     }

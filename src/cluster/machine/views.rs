@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::command::{QueueKey, QueueKind};
 use super::index::{Holdings, turn_of};
-use super::records::{DeadLetter, JournalRecord, SessionView, TaskView, TicketState};
+use super::records::{JournalRecord, SessionView, TaskView, TicketState};
 use super::reply::{Grant, Holder};
 use super::state::Machine;
 use super::tables::{Session, TaskKey, TicketKey};
@@ -176,34 +176,6 @@ impl Machine {
         self.oldest_seen().filter(|_| full).map_or(limits.dedupe_ms, |(_, seen)| {
             now_ms.saturating_sub(seen.seen_ms).min(limits.dedupe_ms)
         })
-    }
-
-    /// Dead letters of a prefix.
-    pub fn dead_letters(&self, prefix: &Prefix) -> Vec<DeadLetter> {
-        self.copy_dead_letters(prefix, JournalRecord::clone)
-    }
-
-    /// The same with empty bodies, which may have a megabyte each.
-    #[doc(hidden)]
-    pub fn dead_letter_summaries(&self, prefix: &Prefix) -> Vec<DeadLetter> {
-        self.copy_dead_letters(prefix, |record| JournalRecord {
-            id: record.id.clone(),
-            channel: record.channel.clone(),
-            chat: record.chat.clone(),
-            body: Vec::new(),
-            attempts: record.attempts,
-        })
-    }
-
-    fn copy_dead_letters(
-        &self,
-        prefix: &Prefix,
-        copy: fn(&JournalRecord) -> JournalRecord,
-    ) -> Vec<DeadLetter> {
-        let Some(prefix) = self.prefix_id(prefix) else { return Vec::new() };
-        let of = |ticket| TicketKey { prefix, ticket: TicketId(ticket) };
-        let found = self.tables.dead.range(of(0)..=of(u64::MAX));
-        found.map(|(key, record)| DeadLetter { ticket: key.ticket, record: copy(record) }).collect()
     }
 
     /// Tasks of a prefix that are due at or before `until_ms`, earliest first.

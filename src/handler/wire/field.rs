@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
+use super::size;
 use crate::provider::json::mended;
 
 /// JSON is read up to a depth of 128, and a stored record adds some levels.
@@ -46,7 +47,11 @@ pub(crate) struct Object {
     fields: Map<String, Value>,
 }
 
-fn child(path: &str, name: &str) -> String {
+pub(super) fn too_large(bytes: usize, max: usize) -> String {
+    format!("it is {bytes} bytes as JSON, but the limit is {max}; store less")
+}
+
+pub(super) fn child(path: &str, name: &str) -> String {
     let name = name.chars().take(NAME_CHARS_MAX).flat_map(char::escape_debug);
     let separator = if path.is_empty() { "" } else { "." };
     path.chars().chain(separator.chars()).chain(name).collect()
@@ -80,8 +85,14 @@ pub(crate) fn is_same(one: &Value, other: &Value) -> bool {
 impl Field {
     /// Parses a document. A byte order mark, another encoding and half a surrogate pair are accepted.
     pub(crate) fn parse(bytes: &[u8]) -> Read<Self> {
-        let parsed = serde_json::from_slice(bytes)
-            .or_else(|error| serde_json::from_slice(&mended(bytes).ok_or(error)?));
+        size::check(bytes)?;
+        let mut parsed = serde_json::from_slice(bytes);
+        if parsed.is_err()
+            && let Some(bytes) = mended(bytes)
+        {
+            size::check(&bytes)?;
+            parsed = serde_json::from_slice(&bytes);
+        }
         match parsed {
             Ok(value) => Ok(Self { path: String::new(), value }),
             Err(error) => {
@@ -175,9 +186,7 @@ impl Field {
             return Err(self.invalid(format!("it is nested more than {DEPTH_MAX} levels deep")));
         }
         match self.value.to_string().len() {
-            bytes if bytes > bytes_max => Err(self.invalid(format!(
-                "it is {bytes} bytes as JSON, but the limit is {bytes_max}; store less"
-            ))),
+            bytes if bytes > bytes_max => Err(self.invalid(too_large(bytes, bytes_max))),
             _ => Ok(self.value),
         }
     }

@@ -6,6 +6,7 @@ pub(super) mod manifest;
 pub(super) mod op;
 pub(super) mod outcome;
 pub(super) mod request;
+mod size;
 
 /// The version of the protocol.
 pub(super) const VERSION: u32 = 1;

@@ -10,6 +10,8 @@ use crate::content::Content;
 use crate::types::excerpt;
 
 pub(crate) const STATE_BYTES_MAX: usize = 256 * 1024;
+/// The length of a service's name and of an exception's place.
+const LABEL_CHARS_MAX: usize = 128;
 
 /// What a turn commits when it ends.
 #[derive(Default)]
@@ -108,6 +110,15 @@ pub(crate) struct Failure {
     pub(crate) is_unknown: bool,
     /// Whether the handler cannot use a recorded result or error.
     pub(crate) is_mismatch: bool,
+    /// The name of the service that the message has to wait for.
+    pub(crate) service: Option<String>,
+    /// The function, file and line of the exception.
+    pub(crate) place: Option<String>,
+}
+
+fn one_line(text: &str) -> String {
+    let words = text.split(|c: char| c.is_whitespace() || c.is_control());
+    words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
 impl Failure {
@@ -116,13 +127,19 @@ impl Failure {
         let json = Field::parse(body).map(|field| field.value).unwrap_or_default();
         let raw = String::from_utf8_lossy(body);
         let text = json["error"]["message"].as_str().unwrap_or(&raw);
-        let words = text.split(|c: char| c.is_whitespace() || c.is_control());
-        let line = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ");
+        let line = one_line(text);
+        let label = |field: &str| {
+            let label = one_line(json["error"][field].as_str()?);
+            (!label.is_empty()).then(|| label.chars().take(LABEL_CHARS_MAX).collect::<String>())
+        };
         Self {
             // The SDKs of version 0.2 send only the text.
             is_unknown: json["error"]["code"] == "unknown_conversation"
                 || line.contains("a chat is in the unknown conversation")
                 || line.contains("keep it registered while chats are in it"),
+            service: (json["error"]["code"] == "service_down")
+                .then(|| label("service").unwrap_or_default()),
+            place: label("place"),
             is_mismatch: json["error"]["code"] == "mismatch",
             message: if line.is_empty() { "no details".to_owned() } else { excerpt(line) },
             may_retry: json["error"]["retry"] != false,

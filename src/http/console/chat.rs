@@ -78,10 +78,8 @@ async fn read_facts(stored: Stored<'_>, chat: &ChatKey, reports: &Reports) -> Ch
         replica: one.owner.and_then(|owner| replica_name(reports, owner)),
     });
     let queue = queue.collect();
-    let mut letters = stored.dead_letters();
-    letters.retain(|letter| letter.record.chat == key);
     let mut dead_letters = Vec::new();
-    for letter in letters.split_off(letters.len().saturating_sub(LISTED_MAX)) {
+    for letter in stored.dead_letters_of(chat, LISTED_MAX) {
         dead_letters.push(stored.with_cause(letter).await);
     }
     let (undelivered, has_all_undelivered) = stored.undelivered_of(chat).await;

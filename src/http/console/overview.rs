@@ -20,6 +20,8 @@ const BUSIEST_CHATS_MAX: usize = 12;
 const TICKETS_READ_MAX: u64 = 50_000;
 /// The number of rows on the first page of `GET /bot/dead`.
 const DEAD_ROWS_MAX: usize = 1_000;
+/// How long an eviction of dead letters is listed as a problem.
+const EVICTION_SHOWN_MS: u64 = 24 * 3_600_000;
 
 /// `GET /console/overview`.
 pub(super) async fn show(
@@ -85,16 +87,28 @@ async fn all_problems(reports: &Reports, stored: Option<Stored<'_>>) -> Vec<Find
     found.extend(problems::handlers_down(reports));
     found.extend(problems::providers_down(reports).into_values());
     found.extend(problems::replies(reports));
+    found.extend(problems::other_faults(reports));
     found.extend(problems::running_calls(reports, Call::is_stuck));
     found.extend(problems::failing_backups(reports));
     let Some(stored) = stored else { return found };
     found.extend(problems::failing_messages(reports, |ticket| {
         stored.look(|machine| machine.is_journaled(stored.prefix, ticket))
     }));
-    let mut letters = stored.dead_letters();
-    let messages =
-        count(letters.len() as u64, "message is a dead letter", "messages are dead letters");
-    if let Some(letter) = letters.pop() {
+    let (letters, evictions, now_ms) = stored.look(|machine| {
+        (
+            machine.dead_letter_count(stored.prefix),
+            machine.evictions(stored.prefix),
+            machine.now_ms(),
+        )
+    });
+    if evictions.count > 0 && now_ms.saturating_sub(evictions.last_ms) < EVICTION_SHOWN_MS {
+        let evicted = count(evictions.count, "dead letter was", "dead letters were");
+        let text =
+            format!("{evicted} deleted because there were too many; retry or drop the others");
+        found.push(Finding::new("dead_letters_evicted", text));
+    }
+    let messages = count(letters, "message is a dead letter", "messages are dead letters");
+    if let Some(letter) = stored.newest_dead_letters(1).pop() {
         let letter = stored.with_cause(letter).await;
         let error = letter.error.map(|error| format!("; the latest error: {error}"));
         let text = messages + &error.unwrap_or_default();
@@ -120,6 +134,8 @@ fn node(member: &Member, committed: u64) -> Value {
         Ok(report) if report.is_disk_full => "disk full",
         Ok(report) if report.unready.is_some() => "not ready",
         Ok(report) if report.is_draining => "drained",
+        Ok(_) if member.health().handler.is_some() => "handler down",
+        Ok(_) if !member.health().providers.is_empty() => "provider failing",
         Ok(_) => "up",
     };
     json!({
@@ -149,8 +165,9 @@ fn busiest_chats(stored: Stored<'_>) -> Option<Vec<Value>> {
 
 /// Returns a text that changes when the first page of `GET /bot/dead` does, so that the page need not poll that route.
 fn dead_version(stored: Stored<'_>) -> String {
-    let letters = stored.dead_letters();
-    let tickets = letters.iter().map(|letter| letter.ticket.0);
+    let letters = stored.newest_dead_letters(1);
+    let count = stored.look(|machine| machine.dead_letter_count(stored.prefix));
+    let tickets = letters.iter().map(|letter| letter.ticket.0).chain([count]);
     let rows = [UNDELIVERED, DEAD_CAUSES].map(|kind| stored.keys(kind, "", 2 * DEAD_ROWS_MAX));
     let revisions = rows.iter().flatten().map(|(_, revision)| revision.0);
     let mix = |sum: u64, number: u64| sum.wrapping_mul(1_000_003).wrapping_add(number);

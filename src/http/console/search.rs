@@ -25,6 +25,7 @@ const SLICE_KEYS: usize = 1_000;
 const SLICES_PER_REQUEST: usize = 50;
 /// The queues that are examined. They are not ordered, so they are read at once.
 const QUEUES_MAX: usize = 20_000;
+const DEAD_LETTERS_MAX: usize = 1_000;
 const RESULTS_MAX: usize = 50;
 const QUERY_BYTES_MAX: usize = 1_024;
 /// The ordered sources of chat keys, as a cursor names them.
@@ -124,7 +125,10 @@ fn find_chats(stored: Stored<'_>, pattern: &Pattern, cursor: Option<(usize, Stri
     let mut is_full = false;
     if cursor.is_none() {
         let recent = stored.look(|machine| machine.recent_chats(stored.prefix, QUEUES_MAX));
-        let dead = stored.dead_letters().into_iter().map(|letter| letter.record.chat);
+        let dead = stored
+            .newest_dead_letters(DEAD_LETTERS_MAX)
+            .into_iter()
+            .map(|letter| letter.record.chat);
         is_full = dead.chain(recent).any(|key| examine(&key));
     }
     let (mut source, mut after) = cursor.unwrap_or_default();

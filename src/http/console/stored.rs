@@ -10,8 +10,8 @@ use crate::bot::{CallSummary, Undelivered};
 use crate::group::{fetch, look};
 use crate::machine::{self, DeadLetter, Machine, Row};
 use crate::raft::Node;
-use crate::store::RowKey;
 use crate::store::row_kinds::{LEFTOVERS, RowKind, UNDELIVERED, name_of};
+use crate::store::{DeadLetterQuery, RowKey};
 use crate::types::{ChatKey, Prefix, Revision, TicketId};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -104,9 +104,22 @@ impl Stored<'_> {
         found
     }
 
-    /// Returns the dead letters, oldest first.
-    pub(super) fn dead_letters(self) -> Vec<DeadLetter> {
-        self.look(|machine| machine.dead_letter_summaries(self.prefix))
+    /// Returns the last `limit` dead letters, oldest first.
+    pub(super) fn newest_dead_letters(self, limit: usize) -> Vec<DeadLetter> {
+        self.look(|machine| machine.fetch_newest_dead_letters(self.prefix, limit, false)).wait()
+    }
+
+    /// Returns a chat's last `limit` dead letters, oldest first.
+    pub(super) fn dead_letters_of(self, chat: &ChatKey, limit: usize) -> Vec<DeadLetter> {
+        let mut query = DeadLetterQuery { chat: Some(chat.canonical()), ..Default::default() };
+        let mut letters = Vec::new();
+        loop {
+            let page = self.look(|machine| machine.fetch_dead_letters(self.prefix, &query)).wait();
+            let Some(last) = page.last() else { return letters };
+            query.after = Some(last.ticket);
+            letters.extend(page);
+            letters.drain(..letters.len().saturating_sub(limit));
+        }
     }
 
     pub(super) async fn with_cause(self, letter: DeadLetter) -> DeadMessage {

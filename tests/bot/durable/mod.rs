@@ -3,6 +3,7 @@
 mod calls;
 mod chat_state;
 mod crash_test;
+mod dead_letters;
 mod deadlines;
 mod long_steps;
 mod overrides;

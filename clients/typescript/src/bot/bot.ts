@@ -7,6 +7,7 @@ import { Call } from './call.js'
 import { type Content, encodeContent, type Message } from './content.js'
 import { Context, type ConversationRef, type Exchange } from './context.js'
 import { Conversation } from './conversation.js'
+import { Outages } from './diagnosis.js'
 import { ConversationEndedError, milliseconds, NoAnswerError, NoRetryError } from './errors.js'
 import { type ErrorClass, Failures } from './failure.js'
 import { isObject, parse, stringify, toJson } from './json.js'
@@ -15,6 +16,7 @@ import {
   type Envelope,
   errorReply,
   failureReply,
+  outageReply,
   type Reply,
   requestFault,
   type TurnRequest,
@@ -27,12 +29,15 @@ import {
   type Server,
   type Service,
 } from './server.js'
-import { parseSecret } from './signature.js'
+import { Secret } from './secret.js'
 import { Turn } from './turn.js'
 import { Warnings } from './warnings.js'
 
 export interface BotOptions {
-  /** The secret with which nodes sign requests. Defaults to `BOTMESH_HANDLER_SECRET`. */
+  /**
+   * The secret with which nodes sign requests. Defaults to `BOTMESH_HANDLER_SECRET`, or else to the
+   * contents of `BOTMESH_HANDLER_SECRET_FILE`, which is reloaded.
+   */
   secret?: string | undefined
   /** The number of history entries to store for each chat. */
   keepHistory?: number
@@ -44,6 +49,8 @@ export interface BotOptions {
   errors?: readonly ErrorClass[]
   /** The option `definite` for every recorded call. */
   definiteErrors?: readonly ErrorClass[]
+  /** The error classes, and codes such as `ECONNREFUSED`, that act like `ServiceDownError`. */
+  outages?: readonly (ErrorClass | string)[]
   /** The time limit of a handler, or of one run of a conversation. Defaults to one minute. */
   timeoutMs?: number
   /**
@@ -110,7 +117,8 @@ export class Bot<S extends object = Record<string, unknown>> {
   readonly #settings: object
   readonly #failures: Failures
   readonly #warnings = new Warnings()
-  readonly #key: Uint8Array | undefined
+  readonly #secret: Secret | undefined
+  readonly #outages: Outages
   readonly #mounted: Endpoint
   readonly #service: Service
   readonly #onError: NonNullable<BotOptions['onError']>
@@ -126,6 +134,7 @@ export class Bot<S extends object = Record<string, unknown>> {
       heldMessage,
       errors,
       definiteErrors,
+      outages,
       timeoutMs,
       gatherMs,
       stopOn,
@@ -135,8 +144,8 @@ export class Bot<S extends object = Record<string, unknown>> {
       ...unknown
     } = options
     rejectUnknown(unknown, 'bot')
-    const given = secret ?? (process.env['BOTMESH_HANDLER_SECRET'] || undefined)
-    this.#key = given === undefined ? undefined : parseSecret(given)
+    this.#secret = Secret.configured(secret)
+    this.#outages = new Outages(outages)
     this.#onError = onError ?? printError
     this.#failures = new Failures(errors, definiteErrors)
     this.#settings = {
@@ -154,7 +163,7 @@ export class Bot<S extends object = Record<string, unknown>> {
       turn: (body, onClosed, envelope) => this.#turn(body, onClosed, envelope),
       report: (error) => this.#report(error, undefined),
     }
-    this.#mounted = new Endpoint(this.#service, this.#key)
+    this.#mounted = new Endpoint(this.#service, this.#secret)
     this.listener = this.#mounted.listener
     this.fetch = this.#mounted.fetch
   }
@@ -254,10 +263,10 @@ export class Bot<S extends object = Record<string, unknown>> {
 
   /** Starts an HTTP server. Without a secret, it listens only on a loopback address. */
   async listen(options: ListenOptions = {}): Promise<Server> {
-    const key = options.secret === undefined ? this.#key : parseSecret(options.secret)
+    const secret = options.secret === undefined ? this.#secret : new Secret(options.secret)
     const host = options.host ?? configuredAddress().host
     const port = options.port ?? configuredAddress().port
-    return await new Endpoint(this.#service, key).listen(host, port)
+    return await new Endpoint(this.#service, secret).listen(host, port)
   }
 
   /**
@@ -337,6 +346,7 @@ export class Bot<S extends object = Record<string, unknown>> {
       return { status: 500, body: stringify({ error: { code: 'unknown_conversation', message } }) }
     }
     const turn = new Turn(request, report)
+    turn.outages = this.#outages
     onClosed(() => turn.lose('the node closed the connection: it stopped, or the turn timed out'))
     try {
       const result = await this.#handle({
@@ -349,6 +359,9 @@ export class Bot<S extends object = Record<string, unknown>> {
       })
       return { status: 200, body: stringify(result) }
     } catch (error) {
+      // The node logs an outage, and limits the rate of those lines.
+      const outage = this.#outages.find(error)
+      if (outage !== undefined) return outageReply(outage)
       report(error)
       return failureReply(error)
     }

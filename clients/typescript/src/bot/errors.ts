@@ -22,6 +22,18 @@ export class RetryAfterError extends BotmeshError {
 }
 
 /**
+ * Throw this to make the message wait until a service is available, without using attempts. The
+ * chat's later messages wait behind it. `service` is a constant name, such as `database`. If it
+ * escapes from the function of a recorded call or stream, the turn ends at once.
+ */
+export class ServiceDownError extends BotmeshError {
+  override name = 'ServiceDownError'
+  constructor(readonly service: string, cause: unknown = 'no details') {
+    super(describe(cause))
+  }
+}
+
+/**
  * A question or a wait ended without an answer. If the conversation does not catch this error, the
  * conversation ends and is not retried.
  */

@@ -6,6 +6,7 @@
  */
 
 import { never, Queue } from './call.js'
+import type { Outages } from './diagnosis.js'
 import {
   ConversationEndedError,
   describe,
@@ -28,6 +29,7 @@ export class Link {
   wait: Fields | undefined
   /** Whether the node has the protocol's minor version 1. An older node rejects its fields. */
   readonly hasMinor1: boolean
+  outages: Outages | undefined
   protected onEnd = (): void => undefined
   readonly #abort = new AbortController()
   readonly #requests = new Queue()
@@ -53,6 +55,13 @@ export class Link {
   /** Fails the turn without a retry. The handler stops at its current call, so no `catch` runs. */
   fail(why: string, type = NoRetryError): void {
     this.#end(new type(why))
+  }
+
+  /** Ends the turn if a call has met an outage, so that the call is not recorded as failed. */
+  endIfOutage(error: unknown): boolean {
+    const outage = this.outages?.find(error)
+    if (outage !== undefined) this.#end(outage)
+    return outage !== undefined
   }
 
   /** Sends one operation and returns its result. */

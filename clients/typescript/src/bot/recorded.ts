@@ -139,6 +139,7 @@ export class Recorder {
       const info = { key: begun.key, signal: turn.signal }
       result = await turn.callback(() => work(info))
     } catch (error) {
+      if (turn.endIfOutage(error)) return never()
       const { fields, thrown } = failures.record(error)
       await turn.send('once_end', { error: describe(error), ...(turn.hasMinor1 && fields) })
       throw thrown

@@ -1,7 +1,14 @@
 /** The request that a node sends for a turn, and the responses to it. */
 
 import type { Message } from './content.js'
-import { describe, isFinal, MismatchError, RetryAfterError } from './errors.js'
+import { placeOf } from './diagnosis.js'
+import {
+  describe,
+  isFinal,
+  MismatchError,
+  RetryAfterError,
+  type ServiceDownError,
+} from './errors.js'
 import { isObject, stringify } from './json.js'
 
 const VERSION = 1
@@ -72,17 +79,22 @@ export function errorReply(status: number, message: string, headers = {}): Reply
 
 /** Returns the response for an error that a handler has thrown. */
 export function failureReply(error: unknown): Reply {
-  const message = describe(error)
+  const [message, place] = [describe(error), placeOf(error)]
   let cause = error
   for (let depth = 0; depth < CAUSES_MAX && cause instanceof Error; depth += 1) {
     if (isFinal(cause)) {
       const code = cause instanceof MismatchError ? 'mismatch' : undefined
-      return { status: 500, body: stringify({ error: { code, message, retry: false } }) }
+      return { status: 500, body: stringify({ error: { code, message, place, retry: false } }) }
     }
     if (cause instanceof RetryAfterError) {
       return errorReply(429, message, { 'retry-after': String(Math.ceil(cause.delayMs / 1000)) })
     }
     cause = cause.cause
   }
-  return errorReply(500, message)
+  return { status: 500, body: stringify({ error: { message, place } }) }
+}
+
+/** Returns the response that makes the message wait for a service. */
+export function outageReply({ message, service }: ServiceDownError): Reply {
+  return { status: 500, body: stringify({ error: { code: 'service_down', message, service } }) }
 }

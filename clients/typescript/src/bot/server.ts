@@ -5,6 +5,7 @@ import { createServer } from 'node:http'
 
 import { describe } from './errors.js'
 import { type Envelope, errorReply, type Reply } from './request.js'
+import type { Secret } from './secret.js'
 import { signatureFault } from './signature.js'
 
 const BODY_BYTES_MAX = 32 << 20
@@ -70,7 +71,7 @@ export class Endpoint {
   #isLoopback = false
   #hasReportedParser = false
 
-  constructor(private readonly service: Service, private readonly key: Uint8Array | undefined) {}
+  constructor(private readonly service: Service, private readonly secret: Secret | undefined) {}
 
   async drain(): Promise<void> {
     this.#isDraining = true
@@ -113,7 +114,7 @@ export class Endpoint {
 
   async listen(host: string, port: number): Promise<Server> {
     this.#isLoopback = ['localhost', '::1'].includes(host) || /^127(\.\d{1,3}){3}$/.test(host)
-    if (this.key === undefined && !this.#isLoopback) {
+    if (this.secret === undefined && !this.#isLoopback) {
       throw new TypeError(`cannot listen on ${host} without a secret: ${NO_SECRET}`)
     }
     const server = createServer(this.listener)
@@ -150,7 +151,7 @@ export class Endpoint {
     if (request.method !== 'GET' && request.method !== 'POST') {
       return errorReply(405, `unsupported method ${request.method}`, { allow: 'GET, POST' })
     }
-    if (this.key === undefined && (!this.#isLoopback || isRelayed(request))) {
+    if (this.secret === undefined && (!this.#isLoopback || isRelayed(request))) {
       return errorReply(401, `this request needs a signature, but there is no secret: ${NO_SECRET}`)
     }
     let body
@@ -166,7 +167,7 @@ export class Endpoint {
       // This status uses no attempt, so the messages wait for the corrected program.
       return errorReply(503, BODY_CONSUMED)
     }
-    const fault = this.key && signatureFault(this.key, request.header, body)
+    const fault = this.secret && signatureFault(this.secret.keys(), request.header, body)
     if (fault !== undefined) return errorReply(401, fault)
     if (request.method === 'GET') return { status: 200, body: this.service.manifest().body }
     // Only after the body was read, because the node treats a reset connection as a crash.

@@ -20,7 +20,7 @@ export function parseSecret(given: string): Uint8Array {
 
 /** Returns why the request is not authentic, or `undefined` if it is. */
 export function signatureFault(
-  key: Uint8Array,
+  keys: readonly Uint8Array[],
   header: (name: string) => string | undefined,
   body: Uint8Array,
   nowMs = Date.now(),
@@ -31,10 +31,12 @@ export function signatureFault(
     return `the header ${missing} is missing: give the node this handler's secret`
   }
   const [id, timestamp, signatures] = names.map(header) as [string, string, string]
-  const digest = createHmac('sha256', key).update(`${id}.${timestamp}.`).update(body)
-  const expected = Buffer.from(`v1,${digest.digest('base64')}`)
-  const isSigned = signatures.split(' ').map((one) => Buffer.from(one))
-    .some((one) => one.length === expected.length && timingSafeEqual(one, expected))
+  const isSigned = keys.some((key) => {
+    const digest = createHmac('sha256', key).update(`${id}.${timestamp}.`).update(body)
+    const expected = Buffer.from(`v1,${digest.digest('base64')}`)
+    return signatures.split(' ').map((one) => Buffer.from(one))
+      .some((one) => one.length === expected.length && timingSafeEqual(one, expected))
+  })
   if (!isSigned) {
     return 'invalid webhook-signature: the node and the handler must have the same secret'
   }

@@ -1,5 +1,6 @@
 /** Forwards the pieces of a streamed answer to the node, and cancels their source after a stop. */
 
+import { never } from './call.js'
 import { describe, milliseconds } from './errors.js'
 import type { ErrorClass, Failures } from './failure.js'
 import { type AsJson, toJson } from './json.js'
@@ -128,6 +129,7 @@ export async function stream<D>(
       data = toJson(await turn.callback(options.data), `the data of "${name}"`, true)
     }
   } catch (error) {
+    if (turn.endIfOutage(error)) return never()
     const { fields, thrown } = failures.record(error)
     const details = turn.hasMinor1 && { ...fields, effect: undefined }
     await turn.send('stream_end', { error: describe(error), ...details })

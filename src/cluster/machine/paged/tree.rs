@@ -337,9 +337,9 @@ impl Tree {
         if self.apart { self.pages().map(|(_, page)| page.body_bytes as u64).sum() } else { 0 }
     }
 
-    /// Whether it stores bodies apart, is empty and keeps no file open.
-    pub(crate) fn is_apart_and_unused(&self) -> bool {
-        self.apart && self.len == 0 && self.page_of(&[]).is_in_no_file()
+    /// Whether it is empty and keeps no file open.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.len == 0 && self.page_of(&[]).is_in_no_file()
     }
 
     /// Writes the pages that `sink` lacks. Returns the same tree with all bodies there, and its cells in slabs.

@@ -31,7 +31,8 @@ impl Inventory {
         let mut namespaces: Vec<String> =
             tables.prefixes.iter().map(|(prefix, _)| prefix.to_string()).collect();
         namespaces.sort();
-        let (rows, queued, dead) = (tables.rows.len(), tables.journal.len(), tables.dead.len());
+        let (rows, queued, dead) =
+            (tables.rows.len(), tables.journal.len(), contents.machine.backlog().dead_letters);
         Self { members, namespaces, rows, queued, dead }
     }
 }

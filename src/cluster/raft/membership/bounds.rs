@@ -21,11 +21,43 @@ const AGREE_WITHIN: Duration = Duration::from_secs(2);
 /// a leader that was told the same has agreed on them by then.
 const LOOKS: u32 = 40;
 
+/// The number of checks between two warnings about evictions: one minute.
+const EVICTION_PAUSE: u32 = 240;
+
+/// Logs the dead letters that their limit has evicted (guarantee OU3).
+struct EvictionLog {
+    count: u64,
+    pause: u32,
+}
+
+fn evicted(member: &Member) -> u64 {
+    member.state.read(|machine| machine.backlog().evicted)
+}
+
+impl EvictionLog {
+    fn check(&mut self, member: &Member) {
+        self.pause = self.pause.saturating_sub(1);
+        let total = evicted(member);
+        if total > self.count && self.pause == 0 {
+            let limit = member.state.read(|machine| machine.dead_letters_max());
+            warn!(
+                total,
+                limit,
+                "the oldest dead letters were deleted because there are too many; retry or drop \
+                 the others"
+            );
+            *self = Self { count: total, pause: EVICTION_PAUSE };
+        }
+    }
+}
+
 /// While this node leads: has the group agree on these bounds.
 pub(crate) async fn tend(member: Arc<Member>, told: Limits) {
     let (mut differed, mut said) = (0_u32, false);
     let command = Command::SetLimits { limits: told };
+    let mut evictions = EvictionLog { count: evicted(&member), pause: 0 };
     loop {
+        evictions.check(&member);
         let held = member.state.read(|machine| *machine.limits());
         if held == told {
             (differed, said) = (0, false);

@@ -102,7 +102,7 @@ async function showDead(overview) {
   try {
     const dead = await request('/bot/dead');
     deadTable('dead', dead, !overview.read_only);
-    setText('dead-note', dead.next ? 'Only the oldest 1,000 replies are listed. Run `botmesh dead list` for all of them.' : '');
+    setText('dead-note', dead.next ? 'Only the oldest 1,000 messages and 1,000 replies are listed. Run `botmesh dead list` for all of them.' : '');
     deadVersion = version;
   } catch (error) {
     setText('dead-note', `This list may be out of date: ${error.message}`);
