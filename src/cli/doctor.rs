@@ -11,10 +11,11 @@ use serde_json::{Value, json};
 use super::client::{Client, pretty};
 use super::failure::Failure;
 use super::node_args::CallArgs;
-use super::output::say;
+use super::output::{escape_line, say};
 use super::stored_files;
 use crate::config::{HostPort, Settings};
 use crate::http::descriptors;
+use crate::http::health::rules::MemberHealth;
 use crate::raft::Status;
 
 /// Synced writes that are timed.
@@ -82,6 +83,7 @@ pub(crate) async fn doctor(
                 found.extend(clock(&client, &node.name, &node.address).await);
             }
             found.extend(replication(&client, &status, &json).await);
+            found.extend(bots(&client, &status).await);
             let pending = super::upgrade::pending(&json);
             found.extend(pending.map(|text| finding("upgrade", Verdict::Poor, text)));
         }
@@ -104,6 +106,31 @@ pub(crate) async fn doctor(
     }
     say(shown.trim_end());
     Err(Failure::Other(format!("{bad} of {} checks failed", found.len())))
+}
+
+/// Checks the handler and the providers of each reachable node.
+async fn bots(client: &Client, status: &Status) -> Vec<Finding> {
+    let nodes = match super::cluster_health::check(client, status).await {
+        Ok(cluster) => cluster.nodes,
+        Err(why) => {
+            return vec![finding("bot", Verdict::Poor, format!("cannot check the bot: {why}"))];
+        }
+    };
+    let mut found = Vec::new();
+    for MemberHealth { name, health, .. } in nodes {
+        let on_node = |verdict, text: &str| {
+            finding("bot", verdict, format!("on {name}, {}", escape_line(text)))
+        };
+        let faults: Vec<String> = health.faults().into_iter().chain(health.outages()).collect();
+        found.extend(faults.iter().map(|fault| on_node(Verdict::Bad, fault)));
+        if faults.is_empty() {
+            found.push(match health.doubt() {
+                Some(doubt) => on_node(Verdict::Poor, &doubt),
+                None => on_node(Verdict::Good, "no handler or provider reports a fault"),
+            });
+        }
+    }
+    found
 }
 
 /// Checks that the members accept entries and hold the stored files.

@@ -1,5 +1,8 @@
 //! What distinguishes one program that uses this command line from another.
 
+use std::sync::{Arc, OnceLock};
+
+use super::bot_health::{BotHealth, HandlerPort};
 use super::failure::Failure;
 use super::handler::Handler;
 use super::handler::process::{HandlerProcess, Mode};
@@ -43,9 +46,19 @@ pub(crate) struct Program {
     pub(crate) routes: Vec<Routes>,
     /// The HTTP handler that replaces the demo bot.
     pub(crate) handler: Option<Handler>,
+    pub(super) bot_health: OnceLock<Arc<BotHealth>>,
 }
 
 impl Program {
+    /// Returns the health of this program's bot, which all routes of a node share.
+    pub(crate) fn bot_health(&self, is_witness: bool) -> Arc<BotHealth> {
+        let port = self.handler.clone().map(|handler| HandlerPort {
+            has_listened: handler.has_listened.clone(),
+            is_listening: Arc::new(move || handler.is_listening()),
+        });
+        self.bot_health.get_or_init(|| BotHealth::new(port, is_witness)).clone()
+    }
+
     /// Creates a program without options. A user's program is named after its executable.
     pub(crate) fn new(entry: Entry) -> Self {
         let path = std::env::args_os().next().map(std::path::PathBuf::from).unwrap_or_default();
@@ -59,6 +72,7 @@ impl Program {
             custom_coordinator: false,
             routes: Vec::new(),
             handler: None,
+            bot_health: Default::default(),
         }
     }
 

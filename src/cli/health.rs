@@ -4,11 +4,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use super::backup_schedule;
+use super::bot_health::BotHealth;
 use super::handler::Handler;
 use super::node_metrics::NodeMetrics;
 use crate::bot::Bot;
 use crate::http::cluster::Probe;
 use crate::http::descriptors::Doors;
+use crate::http::drain::Drains;
+use crate::http::health::HealthChecks;
 use crate::http::metrics::{self, Text};
 use crate::raft::backup::schedule::Schedule;
 use crate::raft::{Node, Role};
@@ -23,6 +26,7 @@ pub(crate) struct Health {
     bot_ready: AtomicBool,
     // Set once: the listener that measures runs before there is a bot.
     bot: OnceLock<Bot>,
+    bot_health: OnceLock<Arc<BotHealth>>,
     backups: OnceLock<Arc<Schedule>>,
 }
 
@@ -40,12 +44,22 @@ impl Health {
             handler,
             bot_ready: AtomicBool::new(false),
             bot: OnceLock::new(),
+            bot_health: OnceLock::new(),
             backups: OnceLock::new(),
         }
     }
 
+    /// Makes the metrics and `drains` use the bot's health, and returns the routes that report it.
+    pub(crate) fn serve(self: &Arc<Self>, own: Arc<BotHealth>, drains: &Drains) -> axum::Router {
+        self.bot_health.get_or_init(|| own.clone());
+        let checks = HealthChecks { node: self.node.clone(), own };
+        drains.set_health(checks.clone());
+        checks.router(self.clone())
+    }
+
     /// There is a bot, whose figures are published from now on.
     pub(crate) fn watch(&self, bot: Bot) {
+        self.bot_health.get().inspect(|health| health.watch(&bot));
         // It is set by one caller, once.
         let _ = self.bot.set(bot);
     }
@@ -150,6 +164,8 @@ impl Probe for Health {
         }
         if let Some(bot) = self.bot.get() {
             metrics::write_bot(text, bot);
+            let health = self.bot_health.get().and_then(|health| health.current());
+            metrics::write_health(text, bot, &health.unwrap_or_default().replica);
         }
         if let Some(handler) = &self.handler {
             let help = "1 if the HTTP handler is reachable from this node, otherwise 0";

@@ -9,9 +9,10 @@ use tokio::time::Instant;
 use super::client::{Client, find, pretty};
 use super::failure::Failure;
 use super::node_args::CallArgs;
-use super::output::with_progress;
+use super::output::{escape_line, with_progress};
 use super::stored_files;
 use crate::config::Settings;
+use crate::http::drain::{PATH, PATH_IGNORING_BROKEN};
 use crate::types::NodeId;
 
 /// Between two questions.
@@ -35,6 +36,9 @@ pub(crate) struct DrainArgs {
     /// How long to wait for the drain to finish
     #[arg(long, value_name = "TIME", default_value = "60s")]
     wait: String,
+    /// Proceed even if another node's handler or provider does not work
+    #[arg(long)]
+    ignore_broken: bool,
     #[command(flatten)]
     pub(crate) call: CallArgs,
 }
@@ -55,7 +59,7 @@ pub(crate) struct ReplaceArgs {
     pub(crate) call: CallArgs,
 }
 
-fn time(flag: &str, text: &str) -> Result<Duration, Failure> {
+pub(super) fn time(flag: &str, text: &str) -> Result<Duration, Failure> {
     humantime::parse_duration(text).map_err(|error| {
         Failure::Usage(format!("invalid --{flag}: {error}; use a duration such as 30s or 2m"))
     })
@@ -63,14 +67,14 @@ fn time(flag: &str, text: &str) -> Result<Duration, Failure> {
 
 /// Says what is waited for, whenever that is something else, to whoever looks on.
 #[derive(Default)]
-struct Waits {
+pub(super) struct Waits {
     said: String,
 }
 
 impl Waits {
-    fn say(&mut self, what: String) {
+    pub(super) fn say(&mut self, what: String) {
         if self.said != what {
-            eprintln!("waiting: {what}");
+            eprintln!("waiting: {}", escape_line(&what));
             self.said = what;
         }
     }
@@ -100,8 +104,10 @@ pub(crate) async fn drain(settings: &Settings, args: &DrainArgs) -> Result<Strin
         true => json!({ "node_id": id, "undo": true }),
         false => json!({ "node_id": id, "notice_ms": notice_ms }),
     };
+    let path = if args.ignore_broken { PATH_IGNORING_BROKEN } else { PATH };
+    let mut has_begun = false;
     loop {
-        let answer = match client.change("/cluster/drain", body.clone()).await {
+        let answer = match client.change(path, body.clone()).await {
             // The others may be on their way back: in a rolling deploy they are.
             Err(Failure::NoAnswer(why) | Failure::Leaderless(why))
                 if !args.undo && Instant::now() < until =>
@@ -110,8 +116,13 @@ pub(crate) async fn drain(settings: &Settings, args: &DrainArgs) -> Result<Strin
                 tokio::time::sleep(AGAIN).await;
                 continue;
             }
+            Err(Failure::NoAnswer(why)) if has_begun => {
+                let why = format!("{why}; the node stays drained until you run `drain --undo`");
+                return Err(Failure::NoAnswer(why));
+            }
             answer => answer?,
         };
+        has_begun = true;
         let name = answer["name"].as_str().unwrap_or_default().to_owned();
         let listed = answer["waits_for"].as_array().into_iter().flatten();
         let mut what = listed.filter_map(Value::as_str).collect::<Vec<_>>().join(", ");

@@ -4,18 +4,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::extract::RawQuery;
 use axum::routing::get;
 use axum::{Json, Router};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::client::{Client, columns, pretty};
+use super::cluster_health::client_for;
 use super::failure::Failure;
 use super::frame::Program;
 use super::node_args::CallArgs;
+use super::output::escape_line;
 use super::{stored_files, upgrade};
-use crate::config::{HostPort, Settings};
+use crate::config::Settings;
 use crate::http::console::Describer;
+use crate::http::health::OwnHealth;
+use crate::http::health::rules::NodeHealth;
 use crate::raft::{NodeStatus, Role, Status};
 use crate::types::NodeId;
 
@@ -33,23 +38,34 @@ pub(crate) struct Description {
     /// Whether the node's HTTP handler is reachable, or `None` if it has no such handler.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     handler_reachable: Option<bool>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    health: Option<NodeHealth>,
 }
 
 impl Description {
     fn kind(&self) -> &'static str {
+        let is_down = self.health.as_ref().is_some_and(|health| health.replica.handler.is_some());
         match self.handler_reachable {
             _ if self.witness => "witness",
+            None if is_down => "bot (down)",
             None => "bot",
-            Some(true) => "handler",
-            Some(false) => "handler (down)",
+            Some(true) if !is_down => "handler",
+            Some(_) => "handler (down)",
         }
     }
 }
 
 /// Returns the route that describes this node's program.
 pub(crate) fn router(program: &Program, witness: bool) -> Router {
-    let describe = describer(program, witness);
-    Router::new().route(PATH, get(move || async move { Json(describe()) }))
+    let (describe, health) = (describer(program, witness), program.bot_health(witness));
+    let show = move |RawQuery(query): RawQuery| async move {
+        let mut description = describe();
+        if query.as_deref() == Some("probe") {
+            description["health"] = serde_json::json!(health.probed().await);
+        }
+        Json(description)
+    };
+    Router::new().route(PATH, get(show))
 }
 
 /// Returns a function that describes this node's program as JSON.
@@ -59,23 +75,31 @@ pub(crate) fn describer(program: &Program, witness: bool) -> Describer {
         version: program.version.clone(),
         botmesh_version: env!("CARGO_PKG_VERSION").to_owned(),
         witness,
+        health: None,
         handler_reachable: None,
     };
-    let handler = program.handler.clone();
+    let (handler, health) = (program.handler.clone(), program.bot_health(witness));
     Arc::new(move || {
         let handler_reachable = handler.as_ref().map(|handler| handler.http.is_reachable());
-        serde_json::json!(Description { handler_reachable, ..description.clone() })
+        let health = health.current();
+        serde_json::json!(Description { handler_reachable, health, ..description.clone() })
     })
 }
 
 /// `botmesh status`.
 pub(crate) async fn show(settings: &Settings, args: &CallArgs) -> Result<String, Failure> {
     let client = Client::new(settings)?;
-    let (status, value) = client.status().await?;
+    let (status, mut value) = client.status().await?;
+    let described = describe(&client, &status).await;
     if args.json {
+        for (index, node) in status.nodes.iter().enumerate() {
+            if let Some(health) = described.get(&node.id).and_then(|one| one.health.as_ref()) {
+                value["nodes"][index]["health"] = serde_json::json!(health);
+            }
+        }
         return Ok(pretty(&value));
     }
-    let table = table(&status, &describe(&client, &status).await);
+    let table = table(&status, &described);
     let table = table + &upgrade::pending(&value).map(|line| line + "\n").unwrap_or_default();
     Ok(table + &takeover_line(&value) + &stored_files::status_lines(&value))
 }
@@ -95,13 +119,10 @@ fn takeover_line(status: &serde_json::Value) -> String {
 /// Requests the description of each reachable node. Older versions and embedded nodes have none.
 pub(crate) async fn describe(client: &Client, status: &Status) -> BTreeMap<NodeId, Description> {
     let describe = async |node: &NodeStatus| {
-        let client = if Some(node.id) == status.node_id {
-            client.clone()
-        } else {
-            client.at(HostPort::parse(&node.address).ok().filter(|_| node.reachable)?)
-        };
+        let client = client_for(client, status, node)?;
         let response = tokio::time::timeout(DESCRIBE_TIMEOUT, client.get(PATH)).await.ok()?.ok()?;
-        Some((node.id, Description::deserialize(&response).ok()?))
+        let health = NodeHealth::of_program(&response);
+        Some((node.id, Description { health, ..Description::deserialize(&response).ok()? }))
     };
     join_all(status.nodes.iter().map(describe)).await.into_iter().flatten().collect()
 }
@@ -139,9 +160,7 @@ pub(crate) fn table(status: &Status, described: &BTreeMap<NodeId, Description>) 
         ]
     });
     text += &columns(&["NODE", "NAME", "ROLE", "REACHABLE", "ADDRESS", "TYPE", "VERSION"], nodes);
-    if let Some(stands) = status.stands() {
-        text += &format!("\n{stands}\n");
-    }
+    text += &summary(status, described);
     let old = status.nodes.iter().filter(|node| {
         node.level.is_some_and(|level| status.nodes.iter().any(|other| other.level > Some(level)))
     });
@@ -167,6 +186,29 @@ pub(crate) fn table(status: &Status, described: &BTreeMap<NodeId, Description>) 
         text += &columns(&["LEAD", "HOLDER", "FENCING TOKEN"], leads);
     }
     text + &format!("\nturns: {} held, {} waiting\n", status.turns.held, status.turns.waiting)
+}
+
+/// Returns the failure tolerance, followed by the faults of handlers, providers and services.
+fn summary(status: &Status, described: &BTreeMap<NodeId, Description>) -> String {
+    let (mut bots, mut broken, mut faults) = (0, 0, String::new());
+    for node in &status.nodes {
+        let health = described.get(&node.id).and_then(|one| one.health.as_ref());
+        let Some(health) = health else { continue };
+        bots += 1;
+        broken += usize::from(!health.replica.is_working());
+        for fault in health.faults().into_iter().chain(health.outages()) {
+            faults += &format!("{}: {}\n", node.name, escape_line(&fault));
+        }
+    }
+    match status.stands() {
+        Some(stands) if broken > 0 => {
+            format!(
+                "\nthe bot is broken on {broken} of {bots} nodes; the quorum {stands}\n{faults}"
+            )
+        }
+        Some(stands) => format!("\n{stands}\n{faults}"),
+        None => faults,
+    }
 }
 
 fn word(role: Role) -> &'static str {

@@ -2,7 +2,7 @@
 //! checks and metrics.
 //!
 //! Every route requires the cluster secret, even on loopback, because other local processes are not
-//! trusted. The exceptions are `/livez`, `/readyz`, `/metrics` and the console's static files.
+//! trusted. The exceptions are the health checks, `/metrics` and the console's static files.
 //! The console's credentials open some routes; see `console/access.rs`.
 
 use std::sync::Arc;
@@ -95,7 +95,7 @@ async fn guard(
 }
 
 /// What the process says of itself to everybody.
-pub(super) const HEALTH: [&str; 3] = ["/livez", "/readyz", "/metrics"];
+pub(super) const HEALTH: [&str; 4] = ["/livez", "/readyz", "/deployz", "/metrics"];
 
 /// Whether a path answers without the secret.
 fn is_open(path: &str) -> bool {

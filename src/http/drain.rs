@@ -6,13 +6,15 @@
 //!
 //! Repeating the request reports progress, so poll until `may_stop` is `true`. You can send the
 //! request to any node, which forwards it to the target node.
+//!
+//! A node is not drained while another one is in a worse state, unless the query is `?ignore_broken`.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
+use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use axum::{Json, Router};
@@ -20,12 +22,15 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
+use super::health::HealthChecks;
 use super::operate::Operated;
 use crate::raft::{Node, Problem, Status};
 use crate::task;
 use crate::types::NodeId;
 
-const PATH: &str = "/cluster/drain";
+pub(crate) const PATH: &str = "/cluster/drain";
+/// The option is in the query, because older nodes reject unknown fields in the body.
+pub(crate) const PATH_IGNORING_BROKEN: &str = "/cluster/drain?ignore_broken";
 /// What load balancers are given to notice, where nobody says how long.
 const NOTICE_MS: u64 = 2_000;
 const NOTICE_MS_MAX: u64 = 600_000;
@@ -74,6 +79,7 @@ pub struct Drains {
     drained: Arc<Mutex<Option<CancellationToken>>>,
     // Calls that ask the others whether it may be.
     begins: Arc<AtomicUsize>,
+    health: Arc<OnceLock<HealthChecks>>,
 }
 
 /// Counts a call as long as it lives.
@@ -95,7 +101,18 @@ impl Drop for Begins {
 impl Drains {
     /// Creates the handler for `node` and its bot, if it has one.
     pub fn new(node: Node, operated: Option<Operated>) -> Self {
-        Self { node, operated, drained: Arc::default(), begins: Arc::default() }
+        Self {
+            node,
+            operated,
+            drained: Arc::default(),
+            begins: Arc::default(),
+            health: Arc::default(),
+        }
+    }
+
+    /// Makes drains depend on the health of the nodes' handlers and providers.
+    pub(crate) fn set_health(&self, health: HealthChecks) {
+        self.health.get_or_init(|| health);
     }
 
     /// Returns the router for `/cluster/drain`.
@@ -209,6 +226,7 @@ impl Drains {
 async fn drain(
     State(drains): State<Drains>,
     headers: HeaderMap,
+    RawQuery(query): RawQuery,
     body: Result<Json<Asked>, JsonRejection>,
 ) -> Result<Json<Answer>, Problem> {
     let bad = |why: String| Problem::new(StatusCode::BAD_REQUEST, "bad_request", why);
@@ -223,6 +241,14 @@ async fn drain(
         Problem::new(unavailable, "not_serving", "this node has not joined a cluster yet")
             .later(500)
     })?;
+    // The first node checks, because the target may run an older version.
+    let is_exempt = asked.undo || asked.look || query.as_deref() == Some("ignore_broken");
+    if !is_exempt && let Some(health) = drains.health.get() {
+        health.gather(&status).await.allows_stop(asked.node_id.unwrap_or(own)).map_err(|why| {
+            let why = format!("the node is still needed: {why}");
+            Problem::new(unavailable, "another_is_broken", why).later(1000)
+        })?;
+    }
     if let Some(id) = asked.node_id.filter(|id| *id != own) {
         if headers.contains_key(crate::raft::HOP) {
             let why = format!(
@@ -230,7 +256,8 @@ async fn drain(
             );
             return Err(Problem::new(StatusCode::CONFLICT, "another_node", why));
         }
-        return drains.node.ask_member(id, PATH, &asked, PASS_WITHIN).await.map(Json);
+        let forwarded = drains.node.ask_member(id, PATH_IGNORING_BROKEN, &asked, PASS_WITHIN);
+        return forwarded.await.map(Json);
     }
     let bot = match &drains.operated {
         None => None,

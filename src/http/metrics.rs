@@ -63,6 +63,24 @@ pub fn write_bot(text: &mut Text, bot: &Bot) {
     work::write(text, bot);
 }
 
+/// Writes whether a node's handler and providers work.
+pub(crate) fn write_health(text: &mut Text, bot: &Bot, health: &crate::bot::ReplicaHealth) {
+    let help = "1 if this node's handler works, otherwise 0";
+    text.gauge("botmesh_handler_working", help, u64::from(health.handler.is_none()));
+    let name = "botmesh_provider_working";
+    text.family(
+        name,
+        "gauge",
+        "0 if this node cannot reach or log in to the platform, otherwise 1",
+    );
+    for id in bot.handle().services.providers.keys() {
+        let is_working = !health.providers.contains_key(id);
+        text.line(name, &[("provider", id.as_str())], f64::from(is_working));
+    }
+    let help = "Services that this node's handler has reported as down";
+    text.gauge("botmesh_services_down", help, health.services.len() as u64);
+}
+
 /// Counts requests by route, method and status. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Requests {

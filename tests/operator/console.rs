@@ -2,6 +2,7 @@
 
 mod chats;
 mod conversations;
+mod deploys;
 mod faults;
 mod read_only;
 

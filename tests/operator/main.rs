@@ -12,5 +12,6 @@ mod containers;
 mod finalize;
 mod logs;
 mod metrics;
+mod probes;
 mod released;
 mod traces;

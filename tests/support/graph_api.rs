@@ -55,6 +55,7 @@ impl GraphApi {
         let media = axum::Router::new()
             .route("/v23.0/{account}/media", axum::routing::post(upload))
             .route("/v23.0/{account}/message_attachments", axum::routing::post(upload))
+            .route("/v23.0/me", axum::routing::get(profile))
             .route("/v23.0/{id}", axum::routing::get(find))
             .route("/files/{id}", axum::routing::get(download))
             .layer(axum::extract::DefaultBodyLimit::max(64 << 20))
@@ -144,6 +145,16 @@ async fn with_usage(
         response.headers_mut().insert("x-business-use-case-usage", usage.parse().unwrap());
     }
     response
+}
+
+/// Accepts every token except `expired`, and `send-only`, which lacks the permission.
+async fn profile(headers: HeaderMap) -> (StatusCode, Json<Value>) {
+    let code = match headers["authorization"].as_bytes() {
+        b"Bearer expired" => 190,
+        b"Bearer send-only" => 100,
+        _ => return (StatusCode::OK, Json(json!({ "id": "1" }))),
+    };
+    (StatusCode::BAD_REQUEST, Json(json!({ "error": { "code": code, "message": "no" } })))
 }
 
 fn admitted(headers: &HeaderMap) -> bool {

@@ -4,6 +4,7 @@
 
 mod report;
 mod sandbox;
+pub(super) mod wait;
 
 use std::cell::Cell;
 
@@ -27,6 +28,8 @@ use sandbox::Sandbox;
 pub(crate) enum Deploy {
     /// Replay the open conversations against new code; recorded calls do not run, but the code outside `once` does
     Check(DeployCheckArgs),
+    /// Wait until a restarted node is ready and its handler and providers work
+    Wait(wait::WaitArgs),
 }
 
 #[derive(Debug, Args)]

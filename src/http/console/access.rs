@@ -27,7 +27,8 @@ const READS: [&str; 8] = [
     "/console/reminders",
     "/console/state",
 ];
-const CHANGES: [&str; 3] = ["/bot/dead", "/cluster/yield-leader", "/console/kill"];
+const CHANGES: [&str; 4] =
+    ["/bot/dead", "/cluster/yield-leader", "/console/kill", "/console/cancel"];
 /// A header that no other site can make a browser send.
 const OWN_HEADER: &str = "x-botmesh-console";
 

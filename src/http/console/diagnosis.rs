@@ -67,7 +67,7 @@ fn blocked_message(facts: &ChatFacts, reports: &Reports) -> Option<Finding> {
     let first = |findings: Vec<Finding>| findings.into_iter().next();
     first(problems::running_calls(reports, Call::is_stuck))
         .or_else(|| first(problems::failing_messages(reports, |ticket| ticket == head.ticket)))
-        .or_else(|| problems::handlers_down(reports))
+        .or_else(|| problems::blocking_fault(reports, head.replica.as_deref()))
         .or_else(|| first(problems::running_calls(reports, |_| true)))
 }
 

@@ -10,6 +10,7 @@
 //! | `GET /console/reminders?key=KEY[&after=NEXT]` | a chat's reminders |
 //! | `GET /console/node[?key=KEY]` | what only this node knows; the other nodes request it |
 //! | `GET /console/state?after=N` | this node's events after number N, the busiest chats and this node's activity |
+//! | `POST /console/cancel` `{chat, ticket?}` | cancels a chat's running turn, whose message becomes a dead letter |
 //! | `POST /console/kill` `{node_id}` | kills a node's process; available only under `botmesh up`, which restarts it |
 //!
 //! The console is most needed when the cluster is unhealthy, so these routes read the node's own copy of the state
@@ -17,6 +18,7 @@
 
 pub(super) mod access;
 pub(super) mod assets;
+mod cancel;
 pub(crate) mod census;
 mod chat;
 mod diagnosis;
@@ -63,6 +65,8 @@ impl Console {
             .route("/console/reminders", get(search::reminders))
             .route(reports::PATH, get(reports::show))
             .route("/console/state", get(overview::show_local))
+            .route("/console/cancel", post(cancel::everywhere))
+            .route(cancel::NODE_PATH, post(cancel::here))
             .route("/console/kill", post(kill))
             .with_state(self.clone())
             .merge(assets::router())

@@ -16,6 +16,8 @@ use crate::types::TicketId;
 
 /// The chats that are listed for one kind of problem.
 const CHATS_MAX: usize = 3;
+const HANDLER_DOWN: &str = "handler_down";
+const PROVIDER_FAILING: &str = "provider_failing";
 
 /// A problem or a diagnosis.
 #[derive(Clone, Debug, Serialize)]
@@ -118,12 +120,47 @@ pub(super) fn nodes(reports: &Reports) -> Vec<Finding> {
     found
 }
 
-/// Returns the nodes that cannot reach their HTTP handler.
+/// Returns the faults of handlers, providers and the author's services, on all nodes or only on `node`.
+fn faults(reports: &Reports, node: Option<&str>) -> Vec<Finding> {
+    let mut groups: BTreeMap<(&'static str, String), (String, Vec<&str>)> = BTreeMap::new();
+    for member in &reports.members {
+        let name = member.status.name.as_str();
+        if node.is_some_and(|node| node != name) {
+            continue;
+        }
+        let health = member.health();
+        let mut add = |code, what, why| {
+            groups.entry((code, what)).or_insert((why, Vec::new())).1.push(name);
+        };
+        if let Some(why) = health.handler {
+            add(HANDLER_DOWN, "The handler does not work".to_owned(), why);
+        }
+        for (id, why) in health.providers {
+            add(PROVIDER_FAILING, format!("Provider {id} fails"), why);
+        }
+        for (service, why) in health.services {
+            add("service_down", format!("Service {service} is down"), why);
+        }
+    }
+    let findings = groups.into_iter().map(|((code, what), (why, names))| {
+        Finding::new(code, format!("{what} on {}: {why}", names.join(", ")))
+    });
+    findings.collect()
+}
+
+/// Returns the nodes whose handler does not work.
 pub(super) fn handlers_down(reports: &Reports) -> Option<Finding> {
-    let down = reports.members.iter().filter(|one| one.program["handler_reachable"] == false);
-    let names: Vec<&str> = down.map(|member| member.status.name.as_str()).collect();
-    let text = format!("The HTTP handler is down on {}, so messages are waiting", names.join(", "));
-    (!names.is_empty()).then(|| Finding::new("handler_down", text))
+    faults(reports, None).into_iter().find(|fault| fault.code == HANDLER_DOWN)
+}
+
+/// Returns the faults of providers and services.
+pub(super) fn other_faults(reports: &Reports) -> impl Iterator<Item = Finding> {
+    faults(reports, None).into_iter().filter(|fault| fault.code != HANDLER_DOWN)
+}
+
+/// Returns the fault that makes a message wait on `node`, or on any node if the message has none.
+pub(super) fn blocking_fault(reports: &Reports, node: Option<&str>) -> Option<Finding> {
+    faults(reports, node).into_iter().find(|fault| fault.code != PROVIDER_FAILING)
 }
 
 /// Returns the nodes whose latest scheduled backup has failed.

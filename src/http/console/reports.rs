@@ -17,6 +17,7 @@ use super::events::LoggedEvent;
 use super::state::{Console, Params};
 use crate::bot::Bot;
 use crate::bot::admin::replica_report::ReplicaReport;
+use crate::http::health::rules::NodeHealth;
 use crate::http::operate::Problem;
 use crate::raft::NodeStatus;
 use crate::raft::admin::query::QueryError;
@@ -90,6 +91,12 @@ pub(super) struct Member {
     /// The body of its `GET /cluster/program`, or null.
     pub(super) program: Value,
     pub(super) report: Result<NodeReport, QueryError>,
+}
+
+impl Member {
+    pub(super) fn health(&self) -> crate::bot::ReplicaHealth {
+        NodeHealth::of_program(&self.program).unwrap_or_default().replica
+    }
 }
 
 /// An entry of an event list.

@@ -128,6 +128,12 @@ impl Provider for Discord {
         self.send_any(delivery, &Content::text(delivery.text.clone())).await
     }
 
+    async fn probe(&self) -> Option<Result<(), SendError>> {
+        let route = rest::Route { by: "probe", shared: true };
+        let me = self.call(hyper::Method::GET, "/users/@me", route, None, super::probe::TIMEOUT);
+        Some(super::probe::outcome(me.await.map_err(rest::send_error)))
+    }
+
     fn platform(&self) -> Platform {
         send::platform()
     }

@@ -79,6 +79,8 @@ pub struct Email {
     pub(crate) bytes_max: usize,
     pub(crate) bound: Bound,
     pub(crate) pauses: AccountPauses,
+    /// When and why a server last rejected a probe's login.
+    pub(crate) rejected_probe: Arc<Mutex<Option<(tokio::time::Instant, String)>>>,
     /// The link of the last run, for what comes from elsewhere and for what is sent.
     pub(crate) link: Arc<Mutex<Option<Link>>>,
 }
@@ -116,6 +118,7 @@ impl Email {
             bytes_max: 10 * 1024 * 1024,
             bound: Bound { most: 10, within: Duration::from_secs(120) },
             pauses: AccountPauses::default(),
+            rejected_probe: Arc::default(),
             link: Arc::default(),
         })
     }

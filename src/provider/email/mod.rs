@@ -42,6 +42,7 @@ pub(crate) mod incoming;
 pub(crate) mod mailbox;
 pub(crate) mod mailbox_name;
 pub(crate) mod poll;
+mod probe;
 pub(crate) mod quoted;
 pub(crate) mod read;
 pub(crate) mod send;
@@ -99,6 +100,10 @@ impl Provider for Email {
 
     async fn send(&self, delivery: &Delivery) -> Result<SentId, SendError> {
         self.send_reply(delivery, &Content::text(delivery.text.clone())).await
+    }
+
+    async fn probe(&self) -> Option<Result<(), SendError>> {
+        Some(self.probe_servers().await)
     }
 
     fn platform(&self) -> Platform {

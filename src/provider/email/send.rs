@@ -189,8 +189,8 @@ impl Email {
         }
     }
 
-    /// A connection that takes the text next.
-    async fn ready(&self, server: &Server, to: Address) -> Result<AsyncSmtpConnection, SendError> {
+    /// Connects to the server and logs in.
+    pub(super) async fn log_in(&self, server: &Server) -> Result<AsyncSmtpConnection, SendError> {
         let hello = |error: SmtpError| failed(&error, Stage::Hello);
         let not_found = |why: String| SendError::Transport { why };
         let addresses = tokio::time::timeout(self.answer_max(), server.addresses()).await;
@@ -233,6 +233,12 @@ impl Email {
             let credentials = Credentials::new(user.clone(), secret);
             self.answer(Stage::Login, connection.auth(mechanisms, &credentials)).await?;
         }
+        Ok(connection)
+    }
+
+    /// A connection that takes the text next.
+    async fn ready(&self, server: &Server, to: Address) -> Result<AsyncSmtpConnection, SendError> {
+        let mut connection = self.log_in(server).await?;
         let mut with = Vec::new();
         if !AsRef::<str>::as_ref(&to).is_ascii() {
             if !connection.server_info().supports_feature(Extension::SmtpUtfEight) {

@@ -70,6 +70,10 @@ impl Provider for Matrix {
         self.send_part(delivery, &Content::text(delivery.text.clone())).await
     }
 
+    async fn probe(&self) -> Option<Result<(), SendError>> {
+        Some(super::probe::outcome(self.whoami().await.map_err(SendError::from)))
+    }
+
     fn platform(&self) -> Platform {
         send::platform()
     }

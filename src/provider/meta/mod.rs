@@ -30,6 +30,7 @@ pub(crate) mod graph;
 pub(crate) mod identity;
 mod limits;
 pub(crate) mod messenger;
+mod probe;
 mod rules;
 pub(crate) mod send;
 mod unexplained;
@@ -228,6 +229,10 @@ impl Provider for Meta {
 
     async fn send(&self, delivery: &Delivery) -> Result<SentId, SendError> {
         self.send_part(delivery, &Content::text(delivery.text.clone())).await
+    }
+
+    async fn probe(&self) -> Option<Result<(), SendError>> {
+        Some(super::probe::outcome(self.probe_tokens().await))
     }
 
     fn platform(&self) -> Platform {

@@ -82,6 +82,10 @@ impl Provider for Slack {
         self.send_part(delivery, &Content::text(delivery.text.clone())).await
     }
 
+    async fn probe(&self) -> Option<Result<(), SendError>> {
+        Some(super::probe::outcome(self.authenticate().await.map_err(SendError::from)))
+    }
+
     fn platform(&self) -> Platform {
         blocks::platform()
     }

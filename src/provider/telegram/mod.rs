@@ -114,6 +114,11 @@ impl Provider for Telegram {
         self.send_part(delivery, &Content::text(delivery.text.clone())).await
     }
 
+    async fn probe(&self) -> Option<Result<(), SendError>> {
+        let me = self.call("getMe", None, super::probe::TIMEOUT).await;
+        Some(super::probe::outcome(me.map_err(api::send_error)))
+    }
+
     fn platform(&self) -> Platform {
         send::platform()
     }

@@ -59,6 +59,10 @@ impl ReplyTo {
         }
     }
 
+    pub(crate) async fn probe(&self) -> Result<(), SendError> {
+        crate::provider::probe::connect(&self.url).await
+    }
+
     /// Posts one reply.
     pub(crate) async fn post(
         &self,

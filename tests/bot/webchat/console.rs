@@ -224,3 +224,19 @@ async fn l2_dead_letters_are_dropped_and_sent_again_by_keyboard() {
     assert_eq!(api.sent_to(7), [""; 0]);
     page.close().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ot5_the_console_ends_a_stuck_turn() {
+    let Some(driver) = Driver::start("ot5_the_console_ends_a_stuck_turn").await else { return };
+    let cluster = Cluster::start(Options::nodes(1).program(example("poisonous"))).await;
+    Demo::new(cluster.public()).post(0, "m", "ann", "/charge").await;
+    let page = driver.browser().await;
+    page.goto(&(link(&cluster, &[]) + "#chat=demo:ann")).await.unwrap();
+    shows(&page, "#queue", "End turn").await;
+    click(&page, "#queue button").await;
+    shows(&page, "#question", "dead letter").await;
+    click(&page, "#proceed").await;
+    shows(&page, "#chat-dead", "operator").await;
+    shows(&page, "#queue", "No messages are waiting").await;
+    page.close().await.unwrap();
+}

@@ -14,6 +14,7 @@ const UNAUTHORIZED: &str = r#"platform_errors_total{provider="p",kind="unauthori
 const LIMITED: &str = r#"platform_errors_total{provider="p",kind="rate_limited"}"#;
 const LIMIT_WAIT: &str = r#"rate_limit_wait_seconds{provider="p"}"#;
 const CONNECTED: &str = r#"provider_connected{provider="p"}"#;
+const WORKING: &str = r#"provider_working{provider="p"}"#;
 const OLDEST_REPLY: &str = r#"oldest_unsent_reply_seconds{provider="p"}"#;
 const FAILING: &str = r#"replies_failing{provider="p"}"#;
 const ERRORS: &str = r#"handler_runs_total{provider="p",outcome="error"}"#;
@@ -40,6 +41,8 @@ const HEALTHY: &[(&str, u64, u64, u64)] = &[
     ("members_reachable", 3, 2, 0),
     ("failure_tolerance", 1, 1, 0),
     ("handler_reachable", 1, 1, 0),
+    ("handler_working", 1, 1, 0),
+    (WORKING, 1, 1, 0),
     ("disk_full", 0, 0, 0),
     ("disk_free_bytes", 10_000, 10_000, 0),
     ("disk_low_water_bytes", 64, 64, 0),
@@ -68,6 +71,10 @@ const CASES: &[(u64, &str, &[Change])] = &[
     (15, "HandlerFailing", &[(ERRORS, 1, "4 4 5")]),
     (15, "HandlerFailing", &[(TIMEOUTS, 3, "1")]),
     (75, "HandlerUnreachable", &[("handler_reachable", 1, "0"), (POSTPONED, 1, "9+9")]),
+    (75, "HandlerUnreachable", &[("handler_reachable", 1, "0"), ("handler_working", 1, "0")]),
+    (75, "HandlerUnreachable", &[("handler_working", 1, "0")]),
+    (135, "ProviderFailing", &[(WORKING, 1, "0")]),
+    (135, "ServiceDown", &[("services_down", 1, "1")]),
     (45, "RecordedCallStuck", &[(CALL, 1, "0+15")]),
     // The step timeout cancels the call, and its retry starts from zero.
     (75, "RecordedCallStuck", &[(CALL, 1, "0 15 30 45 0 15")]),

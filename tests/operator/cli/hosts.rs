@@ -206,7 +206,7 @@ async fn l5_the_kubernetes_file_has_known_fields_real_probes_and_a_drain_that_wo
     }
 
     let mut cluster = Cluster::start(Options::nodes(3)).await;
-    for probe in ["livenessProbe", "readinessProbe"] {
+    for probe in ["startupProbe", "livenessProbe", "readinessProbe"] {
         let probe = &bot[probe]["httpGet"];
         assert_eq!(probe["port"], "cluster");
         let url = format!("{}{}", cluster.nodes[0].base(), probe["path"].as_str().unwrap());

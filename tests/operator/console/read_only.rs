@@ -20,7 +20,7 @@ const ALLOWED: [&str; 9] = [
     "/console/reminders?key=demo:ann",
     "/console/state",
 ];
-const FORBIDDEN: [(Method, &str); 21] = [
+const FORBIDDEN: [(Method, &str); 23] = [
     (Method::GET, "/bot/chat?key=demo:ann&all=1"),
     (Method::GET, "/bot/chat?%61ll&key=demo:ann"),
     (Method::GET, "/cluster/backup"),
@@ -36,6 +36,8 @@ const FORBIDDEN: [(Method, &str); 21] = [
     (Method::GET, "/bot/leftovers"),
     (Method::POST, "/bot/leftovers"),
     (Method::POST, "/console/kill"),
+    (Method::POST, "/console/cancel"),
+    (Method::POST, "/console/node/cancel"),
     (Method::POST, "/cluster/yield-leader"),
     (Method::POST, "/cluster/drain"),
     (Method::POST, "/cluster/leave"),

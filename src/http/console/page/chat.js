@@ -1,7 +1,7 @@
 // A chat's page.
 
 import { get } from './api.js';
-import { byId, deadTable, duration, eventList, leftoverTable, replace, sentences, setText, table, time } from './dom.js';
+import { actionButton, byId, deadTable, duration, eventList, leftoverTable, replace, sentences, setText, table, time } from './dom.js';
 
 const HEALTHY = ['idle', 'waiting', 'handling', 'sending', 'handed_off'];
 const REMINDERS_MAX = 50;
@@ -60,8 +60,16 @@ export function openChat(key, isCurrent) {
       signals?.length && `Signals received: ${signals.join(', ')}`,
     ].filter(Boolean));
     leftoverTable('chat-leftovers', chat.leftovers);
-    const queue = chat.queue.map((one) => [one.ticket, one.is_running ? 'running' : 'waiting', one.replica ?? '–', one.failed_attempts]);
-    table('queue', ['Ticket', 'State', 'Node', 'Failures'], withRest(queue, chat.queue_length), 'No messages are waiting');
+    const cancel = ({ ticket }) => actionButton({
+      text: 'End turn', label: `End turn ${ticket}`,
+      question: 'End this turn? Its message becomes a dead letter, and calls that it has started are not undone.',
+      path: '/console/cancel', body: { chat: key, ticket },
+    });
+    const queue = chat.queue.map((one, place) => [
+      one.ticket, one.is_running ? 'running' : 'waiting', one.replica ?? '–', one.failed_attempts,
+      place || overview.read_only ? null : cancel(one),
+    ]);
+    table('queue', ['Ticket', 'State', 'Node', 'Failures', ''], withRest(queue, chat.queue_length), 'No messages are waiting');
     const unsent = chat.unsent.map((id, place) => [id, place ? 'behind the first reply' : chat.unsent_reason ?? 'no error reported']);
     table('unsent', ['Reply', 'Reason'], withRest(unsent, chat.unsent_count), 'No replies are waiting');
     const state = (call) => call.node ? `running on ${call.node} for ${duration(call.running_ms)}` : call.state;
