@@ -13,7 +13,7 @@ use crate::cli::node_args::RunArgs;
 /// What `bench` measures.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Measurement {
-    /// Measure how long failover takes after a server is lost, or a replica crashes, freezes or stops
+    /// Measure how long failover takes after a server is lost, or a replica or handler crashes, freezes or stops
     Failover(FailoverArgs),
     /// Count takeovers of healthy replicas on a busy host, a lossy link, or with blocking handlers
     Suspicions(SuspicionsArgs),
@@ -39,6 +39,12 @@ pub(crate) enum Measurement {
     /// Serve the Rust handler of `bench handler`
     #[command(hide = true)]
     Echo,
+    /// Serve the handler of `bench failover`
+    #[command(hide = true)]
+    FaultyEcho {
+        /// File that names the handler's fault
+        control: PathBuf,
+    },
 }
 
 /// Where figures go.
@@ -55,22 +61,23 @@ pub(crate) struct OutputArgs {
 /// `bench failover`.
 #[derive(Debug, Args)]
 pub(crate) struct FailoverArgs {
-    /// Number of failovers: per row in the default report and for lost-server [default: 100], otherwise
+    /// Number of failovers: per row in the default report and for lost-server [default: 100], per row for
+    /// a faulty node [default, and limit in the default report: 40, or 12 if frozen], otherwise
     /// in total [default: 60]
     #[arg(long, value_name = "N")]
     pub(crate) runs: Option<usize>,
     /// Which replica to fail in each run [default: both]
     #[arg(long, value_enum)]
     pub(crate) kill: Option<Kill>,
-    /// How the replica fails, and whether a supervisor reports it [default: supervised and then
-    /// lost-server; only supervised if --kill, --nodes, --load or --lease is set]
+    /// How the replica fails, and whether a supervisor reports it [default: supervised, lost-server
+    /// and faulty-node; only supervised if --kill, --nodes, --load or --lease is set]
     #[arg(long, value_enum)]
     pub(crate) mode: Option<Mode>,
     /// Which `takeover` settings to measure for a lost server
     #[arg(long, value_enum, default_value = "both", value_name = "SETTING")]
     pub(crate) takeover: Takeover,
-    /// Number of clusters per setting that lose servers at the same time [default: 4 with takeover, 12
-    /// without]
+    /// Number of clusters per setting or fault that run at the same time [default: 4 with takeover, 12
+    /// without, 2 for a faulty node]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=32))]
     pub(crate) clusters: Option<u8>,
     /// Number of nodes: 3 or 5

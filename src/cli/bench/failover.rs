@@ -33,7 +33,7 @@ use super::mode::{Blow, Kill, Mode, Takeover};
 use super::net::Network;
 use super::report::Report;
 use super::sink::Sink;
-use super::{lost, phases};
+use super::{faulty, lost, phases};
 use crate::cli::failure::Failure;
 
 /// The default number of failovers: in total for one mode, and per row of the default report.
@@ -88,12 +88,18 @@ pub(crate) async fn run(program: &Path, args: &FailoverArgs) -> Result<Report, F
             let why = "--takeover applies only to a lost server; add --mode lost-server";
             return Err(Failure::Usage(why.to_owned()));
         }
+        Some(mode) if !faulty::Fault::of(mode).is_empty() => {
+            return faulty::run(program, args, mode).await;
+        }
         mode => {
             let mode = mode.unwrap_or(Mode::Supervised);
             return one_mode(program, args, mode, args.runs.unwrap_or(RUNS)).await;
         }
     };
     lost::measure(program, args, per_row, &mut report).await?;
+    if args.mode.is_none() {
+        faulty::measure(program, args, Mode::FaultyNode, &mut report).await?;
+    }
     Ok(report)
 }
 

@@ -42,6 +42,15 @@ pub(crate) struct Setup<'a> {
     pub(crate) flags: Vec<String>,
     /// What the nodes reach each other through, if not directly.
     pub(crate) relay: Option<&'a Relay>,
+    /// One entry for each node, if the nodes run HTTP handlers in place of the benchmark's bot.
+    pub(crate) handlers: Vec<HandlerNode>,
+}
+
+/// The settings of a node that manages an HTTP handler.
+pub(crate) struct HandlerNode {
+    pub(crate) reply_url: String,
+    /// The text of its configuration file.
+    pub(crate) config: String,
 }
 
 impl<'a> Setup<'a> {
@@ -55,6 +64,7 @@ impl<'a> Setup<'a> {
             polls: false,
             flags: Vec::new(),
             relay: None,
+            handlers: Vec::new(),
         }
     }
 }
@@ -165,7 +175,7 @@ impl Group {
             Self { root, program, watched_by, polls, members, doors, secret, tls, network };
         for node in 0..setup.nodes {
             let arguments =
-                group.arguments(setup, sink, node, &peers, (&clusters[node], &publics[node]));
+                group.arguments(setup, sink, node, &peers, (&clusters[node], &publics[node]))?;
             let (dir, cluster) = (group.root.join(name(node)), clusters[node].clone());
             let client = Client::with(cluster.clone(), group.secret.clone(), group.tls.clone());
             let (supervisor, former) = (None, Vec::new());
@@ -186,7 +196,7 @@ impl Group {
         node: usize,
         peers: &[HostPort],
         (cluster, public): (&HostPort, &HostPort),
-    ) -> Vec<String> {
+    ) -> Result<Vec<String>, Failure> {
         let peers: Vec<String> = peers.iter().map(HostPort::to_string).collect();
         let log = "warn,openraft=error,botmesh::raft=info,botmesh::bot::run=debug";
         let mut pairs = vec![
@@ -198,21 +208,34 @@ impl Group {
             ("--secret-file", self.root.join("secret").display().to_string()),
             ("--bootstrap-expect", setup.nodes.to_string()),
             ("--peers", peers.join(",")),
-            ("--reply-url", sink.reply_url(node)),
             ("--log", log.to_owned()),
         ];
-        if setup.polls {
-            pairs.push(("--poll", sink.poll_url(node)));
-        }
+        let mut last = setup.flags.clone();
+        let verb = if let Some(handler) = setup.handlers.get(node) {
+            let config = self.root.join(format!("{}.toml", name(node)));
+            permissions::write(&config, handler.config.as_str())
+                .map_err(|error| other("cannot write a node's configuration", error))?;
+            pairs.push(("--config", config.display().to_string()));
+            pairs.push(("--reply-url", handler.reply_url.clone()));
+            let program = self.program.display().to_string();
+            last.extend(["--", &program, "bench", "faulty-echo"].map(str::to_owned));
+            last.push(self.handler_control(node).display().to_string());
+            ["run", "--demo-webhook"]
+        } else {
+            pairs.push(("--reply-url", sink.reply_url(node)));
+            pairs.extend(setup.polls.then(|| ("--poll", sink.poll_url(node))));
+            ["bench", "member"]
+        };
         if let Some(lease) = setup.lease {
             pairs.push(("--lease", format!("{}ms", lease.as_millis())));
         }
         let pairs = pairs.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
-        ["bench".to_owned(), "member".to_owned()]
-            .into_iter()
-            .chain(pairs)
-            .chain(setup.flags.clone())
-            .collect()
+        Ok(verb.map(str::to_owned).into_iter().chain(pairs).chain(last).collect())
+    }
+
+    /// Returns the file that controls a node's HTTP handler.
+    pub(crate) fn handler_control(&self, node: usize) -> PathBuf {
+        self.root.join(format!("{}-handler", name(node)))
     }
 
     /// How many nodes it has.

@@ -150,6 +150,11 @@ async fn start(program: &Path, nodes: usize, net: Net, is_on: bool) -> Result<Be
     Bench::new(group, sink, Mode::LostServer).await
 }
 
+/// Waits for a random time before a strike.
+pub(super) async fn rest() {
+    tokio::time::sleep(REST + RENEWAL.mul_f64(rand::random())).await;
+}
+
 impl Bench {
     /// Strikes once, and restores the cluster.
     async fn lose_server(&mut self, blow: Blow, is_on: bool) -> Result<(), Failure> {
@@ -203,7 +208,7 @@ impl Bench {
             if is_on {
                 self.group.takeover_in_effect().await?;
             }
-            tokio::time::sleep(REST + RENEWAL.mul_f64(rand::random())).await;
+            rest().await;
             self.view = self.group.well().await?;
             let leads = self.view.leader == victim;
             if self.view.polls == Some(victim) && leads == (blow == Blow::Leader) {
@@ -227,7 +232,7 @@ impl Bench {
         Err(self.stuck(&format!("cannot prepare the failover: n{} ran no handler", node + 1)))
     }
 
-    fn stuck(&self, why: &str) -> Failure {
+    pub(super) fn stuck(&self, why: &str) -> Failure {
         Failure::Other(format!("{why}\n{}", self.group.last_words()))
     }
 }

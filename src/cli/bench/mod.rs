@@ -21,6 +21,7 @@ pub(crate) mod args;
 pub(crate) mod console;
 pub(crate) mod embedded;
 pub(crate) mod failover;
+pub(crate) mod faulty;
 pub(crate) mod group;
 pub(crate) mod leases;
 pub(crate) mod ledger;
@@ -76,6 +77,7 @@ pub(crate) fn bench(
             as_a_node(embedded::handler::run(&program()?, settings.tls, args), &args.output)
         }
         Measurement::Echo => call(embedded::handler::serve_echo()),
+        Measurement::FaultyEcho { control } => call(faulty::handler::serve(control)),
         Measurement::Stream(args) => as_a_node(stream::run(&program()?, args), &args.output),
         Measurement::Size(args) => {
             as_a_node(embedded::size::run(&program()?, settings.tls, args), &args.output)

@@ -105,6 +105,16 @@ pub(crate) enum Mode {
     /// The replica's host goes silent, supervisor included, with default settings. Uses network
     /// namespaces if possible, and SIGSTOP otherwise.
     LostServer,
+    /// The node's HTTP handler is killed, and fails to start again.
+    HandlerDown,
+    /// The node's HTTP handler exits on each turn.
+    HandlerCrashLoop,
+    /// The node's HTTP handler receives SIGSTOP.
+    HandlerFrozen,
+    /// The platforms refuse connections from one node.
+    PlatformRefuses,
+    /// The previous four modes at the same time, on separate clusters.
+    FaultyNode,
 }
 
 /// The `takeover` settings that are measured.
@@ -129,6 +139,11 @@ impl Mode {
             Self::OneWayCut => "one-way-cut",
             Self::VanishedHost => "vanished-host",
             Self::LostServer => "lost-server",
+            Self::HandlerDown => "handler-down",
+            Self::HandlerCrashLoop => "handler-crash-loop",
+            Self::HandlerFrozen => "handler-frozen",
+            Self::PlatformRefuses => "platform-refuses",
+            Self::FaultyNode => "faulty-node",
         }
     }
 
@@ -137,7 +152,7 @@ impl Mode {
         Duration::from_secs(match self {
             Self::Supervised | Self::Freeze | Self::Graceful => 60,
             Self::Unsupervised | Self::OneWayCut | Self::VanishedHost => 1,
-            Self::LostServer => 15,
+            _ => 15,
         })
     }
 
@@ -158,9 +173,7 @@ impl Mode {
         match self {
             Self::Unsupervised | Self::OneWayCut | Self::VanishedHost => &[],
             Self::Freeze => &["supervise", "--no-restart", "--hang-timeout", "1s", "--"],
-            Self::Supervised | Self::Graceful | Self::LostServer => {
-                &["supervise", "--no-restart", "--"]
-            }
+            _ => &["supervise", "--no-restart", "--"],
         }
     }
 
@@ -168,7 +181,13 @@ impl Mode {
         match self {
             Self::Supervised | Self::Unsupervised => Strike::Signal(Signal::KILL),
             Self::Freeze => Strike::Signal(Signal::STOP),
-            Self::Graceful => Strike::Signal(Signal::TERM),
+            // A faulty node is restarted after each strike.
+            Self::Graceful
+            | Self::HandlerDown
+            | Self::HandlerCrashLoop
+            | Self::HandlerFrozen
+            | Self::PlatformRefuses
+            | Self::FaultyNode => Strike::Signal(Signal::TERM),
             Self::OneWayCut => Strike::Partition(Partition::ToTheOthers),
             Self::VanishedHost | Self::LostServer => Strike::Partition(Partition::Whole),
         }

@@ -120,6 +120,11 @@ impl Sink {
         Ok(Self { base, shared, _serving: Arc::new(Serving(serving)) })
     }
 
+    /// Returns its host and port.
+    pub(crate) fn address(&self) -> &str {
+        self.base.trim_start_matches("http://")
+    }
+
     /// Where a node sends its replies.
     pub(crate) fn reply_url(&self, node: usize) -> String {
         format!("{}/reply/{node}", self.base)

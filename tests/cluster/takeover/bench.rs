@@ -83,6 +83,20 @@ async fn tq3_a_lost_server_is_measured_with_and_without_takeover() {
 }
 
 #[tokio::test]
+async fn tq3_a_faulty_node_is_measured_with_each_fault() {
+    let _arena = Arena::enter().await;
+    let report = report("failover --mode faulty-node --runs 2 --clusters 1").await;
+    for row in
+        ["handler down", "handler crash-looping", "handler frozen", "platform refuses one node"]
+    {
+        for what in ["webhook", "Telegram"] {
+            let ms = report["figures"][format!("{row}: {what} message answered")]["p50"].as_f64();
+            assert!(ms.is_some_and(|ms| ms > 0.0), "{row}: {what}: {report:#}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn tq3_an_interrupted_benchmark_leaves_nothing_behind() {
     let _arena = Arena::enter().await;
     let dir = scratch();
@@ -130,6 +144,7 @@ async fn tq3_options_that_do_not_apply_are_rejected() {
         ("failover --mode lost-server --lease 3s", "remove --lease"),
         ("failover --mode lost-server --kill pair", "use --kill holder"),
         ("failover --mode freeze --takeover off", "add --mode lost-server"),
+        ("failover --mode handler-down --kill leader", "remove --kill"),
         ("suspicions --duration 1m --adaptation 2m", "use a longer duration"),
     ] {
         let output = bench(scratch().path(), arguments).output().await.unwrap();
