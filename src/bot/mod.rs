@@ -247,8 +247,8 @@ impl Bot {
     /// replicas are running.
     ///
     /// The bot steps down as leader of its providers and stops claiming jobs. After `notice`, which
-    /// gives load balancers time to react, it rejects new messages. It still handles the messages
-    /// that it has accepted.
+    /// gives load balancers time to react, it rejects new messages. It finishes its running turns,
+    /// and hands its waiting messages and replies to healthy replicas.
     pub fn drain(&self, notice: Duration) {
         self.life.runtime.drain(notice);
     }

@@ -307,9 +307,13 @@ impl Known {
         }
     }
 
+    fn supports_get(&self) -> bool {
+        self.has_manifest || self.has_answered_get
+    }
+
     /// Starts a silence, unless the handler may simply ignore `GET` requests.
     fn asked(&mut self) {
-        if self.has_answered_get {
+        if self.supports_get() {
             self.liveness.asked();
         }
     }
@@ -353,19 +357,21 @@ impl Known {
             // The next response that reports a revision causes another fetch.
             Fetched::Unclear(_) => self.revision = None,
             // The request has timed out, and the silence continues.
-            Fetched::NoResponse(_) if self.liveness.wants_request() && self.has_answered_get => {
+            Fetched::NoResponse(_) if self.liveness.wants_request() && self.supports_get() => {
                 (self.blocked, self.revision) = (was_blocked, None);
             }
             Fetched::NoResponse(why) => {
                 // A process that was dying does not show how the next one treats the request.
-                let had_answered = std::mem::replace(&mut self.has_answered_get, self.has_manifest);
-                if !had_answered {
+                let had_answered = std::mem::take(&mut self.has_answered_get);
+                self.fails_on_get = !had_answered && !self.has_manifest;
+                if self.fails_on_get {
                     tracing::warn!(
                         "the handler did not respond to the GET request for its manifest ({why}), \
                          so the defaults apply; respond with 404 or 405 if it has no manifest"
                     );
                 }
-                (self.revision, self.fails_on_get) = (None, !had_answered);
+                self.revision = None;
+                self.blocked = was_blocked.filter(|_| had_answered);
             }
         }
     }

@@ -281,3 +281,14 @@ async fn sn8_a_drain_moves_waiting_messages_and_replies() {
     trio.pass(2).await;
     assert!(trio.replicas[0].bot.draining().unwrap().is_done());
 }
+
+#[tokio::test(start_paused = true)]
+async fn sn3_messages_wait_while_all_replicas_crash_on_everything() {
+    let trio = Trio::start(Options::default(), [Fault::Crashes; 3]).await;
+    for chat in ["a", "b", "c"] {
+        trio.say(chat, "1").await;
+    }
+    trio.pass(300).await;
+    trio.outside.lock().faults = [Fault::None; 3];
+    trio.hears(15, &["1"; 3]).await;
+}

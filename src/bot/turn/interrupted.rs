@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
+use super::suspects::Line;
 use crate::coordinator::Interruptions;
 
 /// Messages handled at once that were interrupted once.
@@ -30,15 +31,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct Apart {
     pub(crate) room: Arc<Semaphore>,
     /// Orders the retries after a hang.
-    pub(crate) line: tokio::sync::Mutex<()>,
+    pub(crate) line: Line,
 }
 
 impl Default for Apart {
     fn default() -> Self {
-        Self {
-            room: Arc::new(Semaphore::new(AT_ONCE_MAX as usize)),
-            line: tokio::sync::Mutex::new(()),
-        }
+        Self { room: Arc::new(Semaphore::new(AT_ONCE_MAX as usize)), line: Line::default() }
     }
 }
 

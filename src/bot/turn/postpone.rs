@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::outages::Outage;
 use super::runtime::Runtime;
 use super::state::TurnRun;
-use super::suspects::{self, Quarantine};
+use super::suspects::{Quarantine, Started, crashes_on_everything};
 use crate::bot::error::{RuntimeError, ServiceFailure};
 use crate::bot::services::Phase;
 use crate::bot::services::health::condition::Fitness;
@@ -23,7 +23,9 @@ use crate::store::{Expect, Op, RowKey, StoreError};
 /// After this number of crashes, a message is retried alone.
 const CRASHES_UNTIL_ALONE: u32 = 3;
 /// The crash at which a message that ran alone becomes a dead letter.
-const CRASHES_MAX: u32 = 5;
+pub(super) const CRASHES_MAX: u32 = 5;
+/// The same while the service crashes on other messages too.
+const CRASHES_MAX_IF_BROKEN: u32 = 100;
 /// How long the count of crashes is retained.
 const CRASHES_TTL_MS: u64 = 24 * 3_600_000;
 /// The leader lease of the message that is retried alone.
@@ -41,6 +43,7 @@ pub(crate) struct Rerun {
     pub(super) crashes: u32,
     /// Whether one of the crashes was a hang.
     has_hung: bool,
+    started: Option<Started>,
     quarantine: Option<Quarantine>,
     isolation: Option<Lead>,
 }
@@ -80,10 +83,10 @@ impl Rerun {
             }
         }
         if self.has_hung {
-            suspects::file_in(runtime).await;
+            self.started = runtime.apart.line.pass(runtime).await;
         }
         if self.crashes >= CRASHES_MAX - 1 {
-            self.quarantine = Some(Quarantine::begin(runtime));
+            self.quarantine = Some(Quarantine::begin(&runtime.services));
         }
     }
 }
@@ -151,14 +154,17 @@ impl Rerun {
 
     async fn after_crash(&self, run: &TurnRun, error: &RuntimeError) -> Postponing {
         let is_alone = self.isolation.is_some();
-        if self.crashes == 0 {
-            run.runtime.health.outcomes.lock().crashed(run.scope.now());
-        }
+        let (runtime, ticket) = (&run.runtime, run.scope.turn().ticket());
         if is_alone {
             run.scope.wait(AFTER_CRASH, Phase::Cutting).await;
+        } else {
+            runtime.health.outcomes.lock().crashed(ticket, self.crashes == 0, run.scope.now());
         }
-        match count_crash(run, self.has_hung).await {
-            Ok(crashes) if is_alone && crashes >= CRASHES_MAX => Postponing::GivenUp,
+        let is_broken = is_alone && crashes_on_everything(runtime, ticket).await;
+        let limit = if is_broken { CRASHES_MAX_IF_BROKEN } else { CRASHES_MAX };
+        let is_latest = self.started.as_ref().is_some_and(|own| runtime.apart.line.is_latest(own));
+        match count_crash(run, is_latest).await {
+            Ok(crashes) if is_alone && crashes >= limit => Postponing::GivenUp,
             Ok(_) => {
                 run.scope.report_failure(error.clone());
                 return_message(run, None).await
@@ -172,14 +178,14 @@ impl Rerun {
     }
 }
 
-async fn count_crash(run: &TurnRun, had_hung: bool) -> Result<u32, RuntimeError> {
+async fn count_crash(run: &TurnRun, is_latest: bool) -> Result<u32, RuntimeError> {
     let turn = run.scope.turn();
     let stored = stored_crashes(&run.runtime, turn).await;
     let stored = stored.map_err(|source| run.scope.read_error(source))?;
-    // A hang costs far more time than a crash, so the second one leaves only the last attempt.
+    // A hang costs far more time than a crash, so the likely cause of a second one has only its last attempt left.
     let has_hung = run.scope.has_hung();
     let crashes =
-        stored.saturating_add(1).max(if has_hung && had_hung { CRASHES_MAX - 1 } else { 0 });
+        stored.saturating_add(1).max(if has_hung && is_latest { CRASHES_MAX - 1 } else { 0 });
     let put = |row| {
         let value = crashes.to_string().into_bytes();
         Op::Put { row, value, expect: Expect::Any, ttl_ms: Some(CRASHES_TTL_MS) }

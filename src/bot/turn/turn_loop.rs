@@ -14,7 +14,7 @@ use super::gather::Batch;
 use super::interrupted::{pause, share};
 use super::kind::Kind;
 use super::placement::Placement;
-use super::postpone::Rerun;
+use super::postpone::{CRASHES_MAX, Rerun};
 use super::runtime::Runtime;
 use super::scope::Scope;
 use super::state::TurnRun;
@@ -260,8 +260,8 @@ async fn begin(
     let how = runtime.mode.consistency(turn);
     let delay = retry_delay::of_message(turn.ticket());
     retry_delay::wait(runtime, &delay, how).await;
-    let crashed =
-        (rerun.crashes > 0).then_some(Interruptions { times: rerun.crashes, left: u32::MAX });
+    let crashed = (rerun.crashes > 0)
+        .then_some(Interruptions { times: rerun.crashes.min(CRASHES_MAX - 1), left: u32::MAX });
     let interruptions = || known.into_iter().chain(crashed);
     if let Some(outage) = &rerun.outage {
         outage.wait(&*runtime.clock).await;

@@ -18,7 +18,7 @@ pub const LEVEL_LOWEST: u32 = 1;
 /// | 9 | sent replies and their ids are archived; a restore sets a floor for all counters; tables 26 to 28 |
 /// | 10 | `SessionKind::DeclaredReplica`, `DeclareProgram`, `FireDeadlines`; `Rekey` moves deadlines; the rules in `calls`; tables 29 and 30 |
 /// | 11 | `SetTakeover`, `TakeOver`, `Op::Amend`; table 31; gathered messages, stops and structured history in a bot's rows and journal |
-/// | 12 | `SetCondition`, `TransferOutbox`; table 32 |
+/// | 12 | `SetCondition`, `TransferOutbox`; dead letters move to disk, and their evictions are counted; tables 32 to 34 |
 pub const LEVEL: u32 = 12;
 
 /// From this level on, a session that has much ends in slices.

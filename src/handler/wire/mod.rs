@@ -16,3 +16,6 @@ pub(super) const MINOR: u32 = 1;
 pub(super) const BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The number of replies in one request.
 pub(super) const REPLIES_MAX: usize = 1_000;
+/// The size of a recorded result, a shared value and a conversation's input.
+pub(crate) const VALUE_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const STATE_BYTES_MAX: usize = 256 * 1024;

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 
+pub(crate) use super::VALUE_BYTES_MAX;
 use super::content::{button, content};
 use super::field::{Field, Invalid, Object, Read};
 use crate::bot::HistoryEntry;
@@ -14,8 +15,6 @@ use crate::types::{ChatKey, KEY_BYTES_MAX};
 
 /// The length of the name of a call, signal or conversation.
 pub(crate) const NAME_BYTES_MAX: usize = 128;
-/// The size of a recorded result, a shared value and a conversation's input.
-pub(crate) const VALUE_BYTES_MAX: usize = 64 * 1024;
 /// The name of a shared value becomes a part of a call's name.
 const SHARED_NAME_BYTES_MAX: usize = 100;
 /// Only a digest of `about` is stored, so it can be as large as a body.

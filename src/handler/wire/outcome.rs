@@ -3,13 +3,13 @@
 use serde_json::Value;
 
 use super::REPLIES_MAX;
+pub(crate) use super::STATE_BYTES_MAX;
 use super::content::content;
 use super::field::{Field, Read};
 use super::op::{NAME_BYTES_MAX, Op, Progress, VALUE_BYTES_MAX};
 use crate::content::Content;
 use crate::types::excerpt;
 
-pub(crate) const STATE_BYTES_MAX: usize = 256 * 1024;
 /// The length of a service's name and of an exception's place.
 const LABEL_CHARS_MAX: usize = 128;
 

@@ -3,10 +3,8 @@
 //! The scan copies nothing and tolerates invalid JSON, which the parser reports afterwards. Its sizes are lower bounds,
 //! so the readers of the fields still apply the exact limits.
 
-use super::REPLIES_MAX;
 use super::field::{Invalid, Read, child, too_large};
-use super::op::VALUE_BYTES_MAX;
-use super::outcome::STATE_BYTES_MAX;
+use super::{REPLIES_MAX, STATE_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::types::VALUE_BYTES_MAX as REPLY_BYTES_MAX;
 
 /// The number of JSON values in one document.

@@ -188,8 +188,9 @@ fn ha2_nodes_that_crash_during_an_outage_make_no_dead_letter() {
             sim.restart(host).await;
         }
         service.is_down.store(false, SeqCst);
-        // The first interruption of a message always counts (Q1).
-        ann.hears("hi 2").await;
+        // The first interruption of a message always counts (Q1), and so does one during a retry.
+        let heard = ann.hears_any().await.text;
+        assert!(["hi 2", "hi 3"].contains(&heard.as_str()), "{heard}");
     });
 }
 

@@ -122,6 +122,8 @@ impl Plan {
             (Kind::BlockBriefly, _) => 9,
             // Longer than a message's five attempts.
             (Kind::DatabaseDown | Kind::FailAtStartup, 3) => 45,
+            // Longer than five crashes.
+            (Kind::CrashOnTurn, 3) => 75,
             (_, 3) => self.random.random_range(5..30),
             _ => self.random.random_range(3..15),
         };

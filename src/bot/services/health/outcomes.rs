@@ -3,7 +3,7 @@
 //! A failure alone says nothing about the replica, because the message may be the cause. It counts only once another
 //! replica has handled that message. A replica that is avoided gets no turns that could clear it, so verdicts expire.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::clock::BootInstant;
@@ -38,6 +38,8 @@ struct Streak {
     verdicts: u32,
     verdict: Option<(BootInstant, &'static str)>,
     crashed_at: Option<BootInstant>,
+    /// Some of the messages that were in flight during a crash.
+    in_crash: BTreeSet<TicketId>,
     /// The messages that failed here and moved to a peer: when, and whether they have left the journal.
     followed: BTreeMap<TicketId, (BootInstant, bool)>,
 }
@@ -47,11 +49,19 @@ impl Outcomes {
         self.streak = Streak::default();
     }
 
-    pub(crate) fn crashed(&mut self, now: BootInstant) {
-        if self.streak.crashed_at.is_none_or(|at| now >= at + SAME_CRASH) {
+    /// Records a crash during a turn. Only a message's first crash counts against the replica.
+    pub(crate) fn crashed(&mut self, ticket: TicketId, is_first: bool, now: BootInstant) {
+        if self.streak.in_crash.len() < FOLLOWED_MAX {
+            self.streak.in_crash.insert(ticket);
+        }
+        if is_first && self.streak.crashed_at.is_none_or(|at| now >= at + SAME_CRASH) {
             self.streak.crashed_at = Some(now);
             self.strike("it keeps crashing while it handles messages", now);
         }
+    }
+
+    pub(crate) fn in_crash(&self) -> BTreeSet<TicketId> {
+        self.streak.in_crash.clone()
     }
 
     pub(crate) fn follow(&mut self, ticket: TicketId, now: BootInstant) {
