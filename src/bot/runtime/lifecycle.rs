@@ -169,6 +169,7 @@ impl Lifecycle {
             false => runtime.coordinator.close().await,
         };
         runtime.retained_leads.lock().clear();
+        runtime.leads.send_modify(|all| all.values_mut().for_each(|leads| *leads = false));
         // The same one, as a rule; closing twice is closing once.
         let closed = closed.and(runtime.scheduler.close().await);
         let listener = self.listener.lock().take();

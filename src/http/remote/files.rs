@@ -11,7 +11,8 @@ use super::Served;
 use crate::group::{BLOB_BYTES_MAX, BlobId, Blobs, Unavailable};
 use crate::http::body;
 use crate::http::error::ApiError;
-use crate::store::{GroupStore, Store, file_room};
+use crate::provider::webchat::visitor;
+use crate::store::{GroupStore, file_room};
 use crate::types::Prefix;
 
 /// The names of a million files.
@@ -57,7 +58,8 @@ pub(super) async fn load(
     Path((prefix, id)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
     let store = GroupStore::new(served.group, Prefix::new(prefix)?);
-    match store.file(parsed(&id)?).await.map_err(failed)? {
+    // A bot requests a file without a record only to attach an upload.
+    match visitor::attach(&store, parsed(&id)?).await.map_err(failed)? {
         Some(bytes) => Ok(bytes.into_response()),
         None => Ok(StatusCode::NOT_FOUND.into_response()),
     }
