@@ -219,7 +219,7 @@ fn turns(model: &Model) -> BoxedStrategy<Command> {
 fn writes(model: &Model) -> BoxedStrategy<Command> {
     let commits = (authorities(model), prop::collection::vec(ops(model), 1..5));
     let admissions = (sessions(model), prop::collection::vec(messages(), 1..3));
-    let marks = (select(&CHATS[..]), 0..5_u64, sessions(model));
+    let marks = || (select(&CHATS[..]), 0..5_u64, sessions(model));
     // The second instant is reached only in the course of a longer run.
     let instants = [10_u64, 3_000];
     let tasks = move || (select(&["t", "u"][..]), select(instants.to_vec()), sessions(model));
@@ -234,11 +234,11 @@ fn writes(model: &Model) -> BoxedStrategy<Command> {
         1 => (sessions(model), 0..3_u64).prop_map(|(session, seq)| {
             Command::SetCondition { session, seq, condition: String::new() }
         }),
-        2 => (marks.clone(), sessions(model)).prop_map(|((chat, up_to, session), to)| {
+        2 => (marks(), sessions(model)).prop_map(|((chat, up_to, session), to)| {
             let (to, in_doubt) = (crate::machine::Heir::Replica(to), up_to % 2 == 0);
             Command::TransferOutbox { prefix: p(), chat: chat.into(), session, to, in_doubt }
         }),
-        4 => marks.prop_map(|(chat, up_to, session)| {
+        4 => marks().prop_map(|(chat, up_to, session)| {
             Command::MarkSent { prefix: p(), chat: chat.into(), up_to, session }
         }),
         1 => (tasks(), bodies()).prop_map(|((id, due_ms, _), body)| {
