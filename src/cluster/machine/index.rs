@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::arrivals::Arrivals;
 use super::command::{IdempotencyKey, QueueKey, QueueKind, SessionKind};
-use super::dead_letters::DeadIndex;
+use super::dead_records::DeadIndex;
 use super::deadline_rows::DeadlineIndex;
 use super::digest_set::DigestSet;
 use super::facts::{ChatName, Outbox, PrefixId, keys_row};

@@ -50,6 +50,7 @@ pub mod command;
 pub(crate) mod commit;
 pub(crate) mod conditions;
 pub mod dead_letters;
+pub(crate) mod dead_records;
 pub mod deadline_rows;
 pub(crate) mod dedupe;
 pub(crate) mod digest;

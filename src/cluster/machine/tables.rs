@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::command::{IdempotencyKey, Program, QueueKey, SessionKind};
-use super::dead_letters::{Envelope, Evictions};
+use super::dead_records::{Envelope, Evictions};
 use super::digest::Digest;
 use super::encoding::decode;
 use super::facts::{ChatName, EntryFacts, Outbox, PrefixId, RowFacts, SeenMessage};
