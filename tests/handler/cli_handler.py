@@ -51,6 +51,9 @@ def respond(turn: Any) -> Any:
         return {"say": f"{os.getpid()} {CHILD.pid}"}
     if text == "turn url":
         return {"say": turn["turn"]["url"]}
+    if text == "close port":
+        server.shutdown()
+        server.socket.close()
     if text == "sleep":
         time.sleep(1)
     if text == "hold":
@@ -101,3 +104,4 @@ server.server_bind()
 Path("listening").touch()
 server.server_activate()
 server.serve_forever()
+signal.pause()

@@ -43,9 +43,11 @@ impl NodeHealth {
         handler.chain(providers).collect()
     }
 
-    /// Describes the outages of the author's services.
+    /// Describes the problems that are not specific to this node.
     pub(crate) fn outages(&self) -> impl Iterator<Item = String> {
-        self.replica.services.iter().map(|(name, why)| format!("service {name} is down: {why}"))
+        let services = self.replica.services.iter();
+        let services = services.map(|(name, why)| format!("service {name} is down: {why}"));
+        services.chain(self.replica.suspicion.clone())
     }
 
     /// Returns the reason that a node without faults cannot be relied on yet.
@@ -114,7 +116,7 @@ impl ClusterHealth {
         if own.replica.handler.is_some() || !(own.replica.providers.is_empty() || is_shared) {
             return Err(own.faults().join("; "));
         }
-        own.doubt().map_or(Ok(()), Err)
+        own.replica.suspicion.clone().or_else(|| own.doubt()).map_or(Ok(()), Err)
     }
 }
 
