@@ -130,8 +130,7 @@ impl BotHealth {
         };
         let (trial, fault) = (self.trial.lock(), &mut health.replica.handler);
         if self.handler.as_ref().is_some_and(|handler| !handler.has_listened.is_cancelled()) {
-            let why = "its command is not listening yet; if it exits, the node's log has the error";
-            *fault = Some(why.to_owned());
+            *fault = Some("its command is not listening yet".to_owned());
         } else if fault.is_some() || trial.has_failed(TRIAL) {
             fault.get_or_insert_with(|| format!("it failed within {TRIAL:?} of starting"));
         } else if trial.has_failed(SECOND_TRIAL) {

@@ -90,9 +90,6 @@ pub(crate) async fn show_chat(settings: &Settings, args: &ShowArgs) -> Result<St
         text += "              handed off to a human\n";
     }
     text.extend(status.conversation.as_ref().map(conversation_details));
-    if status.blocked {
-        text += "access        blocked\n";
-    }
     text += &format!(
         "replies       {} to be sent, {} undelivered\n",
         status.unsent.len(),
@@ -164,9 +161,7 @@ pub(crate) async fn can_stop(settings: &Settings, args: &CanStopArgs) -> Result<
             Some(node) => find(&status, node)?,
             None => status.node_id.ok_or_else(none)?,
         };
-        let name = status.nodes.iter().find(|node| node.id == id).map_or("", |node| &node.name);
-        let refused =
-            |why| Failure::Refused(format!("{name} (node {id}) cannot be stopped safely: {why}"));
+        let refused = |why| Failure::Refused(format!("node {id} cannot be stopped safely: {why}"));
         status.goes_on_without(id).map_err(refused)?;
         if let Some(files) = stored_files::check(&client, &status, &json).await? {
             files.allows_stop(&status, id).map_err(refused)?;

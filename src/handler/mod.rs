@@ -186,11 +186,6 @@ impl HttpHandler {
         self.client.monitor.is_reachable()
     }
 
-    /// Returns `true` if the program is reachable or has turns in flight.
-    pub(crate) fn is_in_use(&self) -> bool {
-        self.is_reachable() || self.client.has_requests()
-    }
-
     /// Resolves when the program is next found hung.
     pub(crate) async fn hung(&self) {
         // `self` holds the sender.

@@ -61,10 +61,6 @@ struct Known {
     /// The handler did not respond to a `GET`. It may have crashed, so a restart must not cause another one.
     fails_on_get: bool,
     has_answered_get: bool,
-    /// The status of the last `GET`, if it indicates a fault.
-    get_error: Option<u16>,
-    /// Whether a turn has had a response since `get_error` last changed.
-    has_answered_turn: bool,
     /// A connection has broken, and no later fetch has had a clear result.
     is_suspected: bool,
     liveness: Liveness,
@@ -152,7 +148,6 @@ impl Monitor {
         let revision = headers.get("botmesh-revision").and_then(|value| value.to_str().ok());
         let mut known = self.known.lock();
         (known.is_reachable, known.rejection) = (true, None);
-        known.has_answered_turn = true;
         known.liveness.heard();
         if revision.is_some() && revision != known.revision.as_deref() {
             (known.revision, known.is_outdated) = (revision.map(str::to_owned), true);
@@ -204,7 +199,6 @@ impl Monitor {
                     || known.blocked.is_some()
                     || known.is_outdated
                     || known.has_manifest
-                    || (known.get_error.is_some() && !known.has_answered_turn)
                     || known.wants_ping()
             };
             self.refresh_if(is_due).await;
@@ -283,24 +277,6 @@ impl External for Monitor {
         self.fault_changed.notified().await;
     }
 
-    fn doubt(&self) -> Option<String> {
-        let known = self.known.lock();
-        let status = known.get_error.filter(|_| !known.has_answered_turn)?;
-        Some(format!(
-            "the handler responds to GET with status {status}; check its log and its secret, and \
-             respond with 404 or 405 if it has no manifest"
-        ))
-    }
-
-    fn restart(&self) {
-        if self.hangs.receiver_count() > 0 {
-            tracing::error!(
-                "all recent turns have timed out; the handler may have run out of threads"
-            );
-            self.hangs.send_modify(|hangs| *hangs += 1);
-        }
-    }
-
     fn hangs(&self) -> u64 {
         *self.hangs.borrow()
     }
@@ -347,11 +323,6 @@ impl Known {
     }
 
     fn update(&mut self, fetched: Fetched) {
-        let error = match fetched {
-            Fetched::Unclear(status @ (401 | 500..)) => Some(status),
-            _ => None,
-        };
-        self.has_answered_turn &= std::mem::replace(&mut self.get_error, error) == error;
         self.is_suspected = matches!(fetched, Fetched::NoResponse(_));
         self.rejection = match (self.rejection.take(), &fetched) {
             (Some((_, why, _)), Fetched::Unclear(401 | 403)) => Some((Instant::now(), why, true)),

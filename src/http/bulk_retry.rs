@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::operate::{Operated, OperatedBot, Problem, unread};
 use crate::bot::calls::open_calls::OpenCalls;
-use crate::bot::people::access;
 use crate::bot::services::dead_causes;
 use crate::machine::calls::first_ticket;
 use crate::store::dead_letters::Letters;
@@ -126,17 +125,12 @@ async fn select(
     Ok(page)
 }
 
-/// Returns the reason that a retry could lose the message or repeat an effect. `at_ms` is the time of the letter's failure.
+/// Returns the reason that a retry could repeat an effect. `at_ms` is the time of the letter's failure.
 async fn risk(
     store: &dyn Store,
     letter: &DeadLetter,
     at_ms: Option<u64>,
 ) -> Result<Option<&'static str>, StoreError> {
-    if let Ok(chat) = &letter.record.chat.parse()
-        && access::is_blocked(store, chat).await?
-    {
-        return Ok(Some("its chat is blocked; run `chat unblock` first"));
-    }
     let first = first_ticket(&letter.record.body).unwrap_or(letter.ticket);
     let calls = OpenCalls::read(store, first.0).await?;
     let is_old = |at_ms: u64| store.now_ms().saturating_sub(at_ms) > KEY_LIFETIME_MS;

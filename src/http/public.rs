@@ -148,9 +148,9 @@ async fn handle(
     let (body, _taken) = slow.guard(raw, read).await?;
     // Taken only now, so that a request that stalls in mid-body holds none.
     let _place = in_flight.place()?;
-    let headers = parts.headers.iter().map(|(name, value)| {
-        // A visitor must not be able to hide the address that a proxy has appended to an invalid header.
-        (name.as_str().to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned())
+    let headers = parts.headers.iter().filter_map(|(name, value)| {
+        // A header that is not text is none a signature or an event type comes in.
+        Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))
     });
     let asked = WebhookRequest {
         method: parts.method.as_str().to_owned(),

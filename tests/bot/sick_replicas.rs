@@ -204,7 +204,6 @@ async fn sn6_messages_that_fail_everywhere_are_not_blamed_on_a_replica() {
     trio.pass(10).await;
     assert_eq!(trio.outside.lock().runs.len(), 20, "moving adds no attempts");
     assert!(trio.replicas.iter().all(|replica| replica.bot.health().is_working()));
-    assert!(trio.replicas[0].bot.health().suspicion.unwrap().contains("have failed"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -292,15 +291,4 @@ async fn sn3_messages_wait_while_all_replicas_crash_on_everything() {
     trio.pass(300).await;
     trio.outside.lock().faults = [Fault::None; 3];
     trio.hears(15, &["1"; 3]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn sn8_a_drain_does_not_wait_for_the_pause_before_a_retry() {
-    let trio = Trio::start(Options::default(), [Fault::Raises; 3]).await;
-    trio.say("ann", "1").await;
-    trio.within(15, |outside| outside.runs.len() == 4).await;
-    let bot = &trio.replicas[trio.outside.lock().runs[3]].bot;
-    bot.drain(Duration::ZERO);
-    trio.tick().await;
-    assert!(bot.draining().unwrap().is_done());
 }

@@ -343,9 +343,6 @@ async fn hc6_a_node_is_not_ready_until_its_command_listens() {
     readiness("not ready: the handler's command is not listening").await;
     node.prints("restarting it in 200ms").await;
     assert!(node.operate("status").contains("leader"));
-    let early = json!({ "id": "0", "chat": "bob", "text": "early" });
-    let post = client().post(format!("http://127.0.0.1:{}/webhooks/webchat", node.public));
-    assert_eq!(post.json(&early).timeout(SOON).send().await.unwrap().status(), 200);
     fs::remove_file(dir.path().join("broken")).unwrap();
     readiness("ready").await;
 
@@ -418,30 +415,5 @@ async fn hc8_the_benchmark_compares_each_handler_with_the_in_process_one() {
         let latency = |name| p50(name, "message_to_reply_1_client");
         let added = latency(name) - latency("in_process");
         assert!((added - p50(name, "added_latency")).abs() < 1e-9, "{report:#}");
-    }
-}
-
-#[tokio::test]
-async fn sn5_a_handler_is_restarted_if_its_port_stays_closed_or_all_turns_time_out() {
-    if !have(&["python3"]) {
-        return;
-    }
-    let _arena = Arena::enter().await;
-    let (dir, ports) = (temp_dir(), (free_ports(1), free_ports(1)));
-    fs::write(dir.path().join("node.toml"), "demo_webhook = true").unwrap();
-    let arguments = "run --bootstrap --config node.toml --step-timeout 3s";
-    let node = Running::start(dir.path(), ports, arguments, true);
-    node.prints("the bot is running").await;
-    let first = node.handler_pids("1").await;
-    node.ask(0, "2", "ann", "close port").await;
-    let second = node.handler_pids("3").await;
-    assert_ne!(first, second);
-    for chat in ["a", "b", "c"] {
-        node.demo(0).post(0, chat, chat, "hold").await;
-    }
-    until("the restart", || !is_running(second[0])).await;
-    fs::write(dir.path().join("release"), "").unwrap();
-    for chat in ["a", "b", "c"] {
-        assert_eq!(node.demo(0).answer_to(0, chat, chat, SOON).await.text, "handled: hold");
     }
 }

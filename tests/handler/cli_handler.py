@@ -51,9 +51,6 @@ def respond(turn: Any) -> Any:
         return {"say": f"{os.getpid()} {CHILD.pid}"}
     if text == "turn url":
         return {"say": turn["turn"]["url"]}
-    if text == "close port":
-        server.shutdown()
-        server.socket.close()
     if text == "sleep":
         time.sleep(1)
     if text == "hold":
@@ -104,4 +101,3 @@ server.server_bind()
 Path("listening").touch()
 server.server_activate()
 server.serve_forever()
-signal.pause()

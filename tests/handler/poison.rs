@@ -111,16 +111,3 @@ async fn sn7_a_poison_message_leaves_the_last_handler_running() {
     until("the next attempt", || exits() == 3).await;
     provider.user("ann").says("still there?").await.hears("still there?").await;
 }
-
-#[tokio::test]
-async fn an_idle_handler_that_rejects_the_secret_is_reported() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let handler =
-        HttpHandler::new(&format!("http://{}/", listener.local_addr().unwrap()), None).unwrap();
-    let router = Router::new().fallback(async || axum::http::StatusCode::UNAUTHORIZED);
-    tokio::spawn(axum::serve(listener, router).into_future());
-    let builder = handler.install(Bot::builder().provider(ScriptedProvider::new("x")));
-    let bot = builder.build().await.unwrap();
-    tokio::spawn(async move { handler.watch().await });
-    until("the report", || bot.health().suspicion.is_some_and(|why| why.contains("401"))).await;
-}

@@ -6,7 +6,6 @@ use super::{conversations, reasons};
 use crate::bot::conversation::checkpoint::Checkpoint;
 use crate::bot::conversation::operator::{CallStatus, StartedCall};
 use crate::bot::handle::BotHandle;
-use crate::bot::people::access;
 use crate::provider::{Body, room};
 use crate::store::dead_letters::Letters;
 use crate::store::row_kinds::HANDOFFS;
@@ -28,9 +27,6 @@ pub struct ChatStatus {
     /// Whether the chat is handed off to a human.
     #[serde(default)]
     pub with_person: bool,
-    /// Whether the user is blocked.
-    #[serde(default)]
-    pub blocked: bool,
     /// The ids of the replies waiting to be sent, in order.
     #[serde(default)]
     pub unsent: Vec<String>,
@@ -161,7 +157,6 @@ impl BotHandle {
         })
         .await?;
         Ok(ChatStatus {
-            blocked: access::is_blocked(&**store, chat).await?,
             conversation,
             with_person,
             unsent,

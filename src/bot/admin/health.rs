@@ -17,8 +17,6 @@ pub struct ReplicaHealth {
     pub providers: BTreeMap<String, String>,
     /// The services for which the bot's code has recently returned [`ServiceDown`](crate::bot::ServiceDown).
     pub services: BTreeMap<String, String>,
-    /// Set if the bot's code is probably broken, although nothing shows that other replicas do better. No work moves.
-    pub suspicion: Option<String>,
 }
 
 impl ReplicaHealth {
@@ -30,15 +28,10 @@ impl ReplicaHealth {
     pub(crate) fn of(services: &Services) -> Self {
         let (health, now) = (&services.health, services.clock.now());
         let platforms = health.platforms.iter();
-        let only_fails = health.outcomes.lock().only_fails(now);
-        let failing =
-            "all recent turns have failed, in three or more chats; see the log and `dead list`";
-        let doubt = health.external.as_ref().and_then(|handler| handler.doubt());
         Self {
             handler: health.handler_fault(now).map(|(_, why)| why),
             providers: platforms.filter_map(|(id, one)| Some((id.clone(), one.fault()?))).collect(),
             services: health.outcomes.lock().services_down(now),
-            suspicion: doubt.or_else(|| only_fails.then(|| failing.to_owned())),
         }
     }
 }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use crate::clock::BootInstant;
 use crate::content::Content;
 use crate::store::row_kinds::ACCESS;
-use crate::store::{Consistency, RowKey, Store, StoreError, user_key};
+use crate::store::{RowKey, user_key};
 use crate::types::ChatKey;
 
 /// People whose messages are counted; past it those are forgotten whose time is over.
@@ -105,11 +105,6 @@ impl Listed {
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         [Self::Allowed, Self::Blocked].into_iter().find(|one| one.as_bytes() == bytes)
     }
-}
-
-pub(crate) async fn is_blocked(store: &dyn Store, person: &ChatKey) -> Result<bool, StoreError> {
-    let listed = store.read(&row(person), Consistency::Linearizable).await?;
-    Ok(listed.and_then(|row| Listed::read(&row.value)) == Some(Listed::Blocked))
 }
 
 /// Where that is kept.

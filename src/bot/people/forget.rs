@@ -3,7 +3,7 @@
 //! Most data is deleted in a turn of the chat, after its queued messages. Data that would put a message *behind* that
 //! turn is deleted before the turn is queued. A repeated stage deletes the rest.
 
-use super::access;
+use super::access::Listed;
 use super::batch::{Batch, retry_conflicts, ttl_left, unread};
 use super::chat_rows::{ChatData, Found, Reach};
 use super::{recipients, reminder_rows};
@@ -14,7 +14,7 @@ use crate::store::dead_letters::Letters;
 use crate::store::row_kinds::{
     ACCESS, ALL, DEAD_LETTERS, DEFERRED, Owner, RECIPIENTS, REMINDERS, RowKind,
 };
-use crate::store::{Authority, CommitError, Expect, Op, Outgoing};
+use crate::store::{Authority, CommitError, Consistency, Expect, Op, Outgoing};
 use crate::types::ChatKey;
 
 impl ChatData<'_> {
@@ -92,7 +92,9 @@ impl ChatData<'_> {
     }
 
     pub(crate) async fn is_blocked(self) -> Result<bool, CommitError> {
-        access::is_blocked(self.store, self.chat).await.map_err(unread)
+        let listed = self.store.read(&ACCESS.of(self.chat), Consistency::Linearizable).await;
+        let listed = listed.map_err(unread)?.and_then(|row| Listed::read(&row.value));
+        Ok(listed == Some(Listed::Blocked))
     }
 }
 

@@ -21,21 +21,13 @@ pub(super) async fn review(run: &TurnRun, end: End) -> End {
             if scope.is_canceled() {
                 return canceled(run);
             }
-            health.outcomes.lock().failed(scope.chat(), scope.now());
             let Some(handler) = &health.external else { return end };
-            let is_blocked = scope.has_hung() || !handler.reacts_within(BLOCKED_AFTER).await;
-            if !is_blocked && !scope.has_hung() && health.outcomes.lock().timed_out(scope.chat()) {
-                handler.restart();
-            }
-            if is_blocked || scope.has_hung() {
+            if scope.has_hung() || !handler.reacts_within(BLOCKED_AFTER).await {
                 scope.set_hung();
                 let why = "the handler stopped responding to all requests; run blocking code in a \
                            thread, or set a longer `timeout` on the bot";
                 return failed(run, Arc::new(ServiceCrashed::new(why)));
             }
-        }
-        End::Failed(ref error) if error.service_failure().is_none() && !error.declines_retry() => {
-            health.outcomes.lock().failed(scope.chat(), scope.now());
         }
         End::Lost(_) | End::Failed(_) | End::FailedForGood(_) => {}
         End::Done | End::Skipped | End::NotRun(_) => {}
@@ -49,6 +41,6 @@ pub(super) fn canceled(run: &TurnRun) -> End {
 }
 
 fn failed(run: &TurnRun, source: SharedError) -> End {
-    let (chat, route, attempt) = (run.chat(), "any message".to_owned(), run.scope.attempt());
+    let (chat, route, attempt) = (run.chat(), "call".to_owned(), run.scope.attempt());
     End::Failed(RuntimeError::Handler { chat, route, attempt, source })
 }

@@ -16,7 +16,6 @@ use super::postpone::{Postponing, Rerun};
 use super::state::{End, TurnRun};
 use crate::bot::chat_state::StagedState;
 use crate::bot::error::{RetryAfter, RuntimeError, ServiceFailure};
-use crate::bot::services::drain::AtWork;
 use crate::bot::services::live_chats::Held;
 use crate::bot::services::{Phase, dead_causes, retry_delay};
 use crate::bot::work_metrics::{RunOutcome, TimerKind};
@@ -42,8 +41,6 @@ pub(super) struct Finisher<'a> {
     pub(super) retries: Option<Rerun>,
     /// The turn's permits, which it returns while it waits for a retry.
     pub(super) places: Mutex<Vec<OwnedSemaphorePermit>>,
-    /// Makes a drain wait for the turn, but not for its retry.
-    pub(super) at_work: Mutex<Option<AtWork>>,
 }
 
 impl Finisher<'_> {
@@ -183,7 +180,6 @@ impl Finisher<'_> {
         if pausing.is_ok() {
             self.places.lock().clear();
         }
-        self.at_work.lock().take();
         // Another replica need not wait.
         self.run.scope.wait(wait.max(unstored.unwrap_or_default()), Phase::Closing).await;
     }

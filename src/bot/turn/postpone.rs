@@ -86,7 +86,7 @@ impl Rerun {
             self.started = runtime.apart.line.pass(runtime).await;
         }
         if self.crashes >= CRASHES_MAX - 1 {
-            self.quarantine = Some(Quarantine::begin(&runtime.services).await);
+            self.quarantine = Some(Quarantine::begin(&runtime.services));
         }
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::bot::services::Services;
 use crate::bot::services::health::condition::Fitness;
 use crate::bot::services::health::external::Allowance;
-use crate::bot::services::{Services, TURNS_AT_ONCE_MAX};
 use crate::types::TicketId;
 
 /// How long a retry after a hang runs before the next one starts. In a long line, they share `LINE_TIME`.
@@ -19,8 +19,6 @@ const LINE_POLL: Duration = Duration::from_millis(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(8);
 /// The message may be harmless, so it does not wait indefinitely for a second handler.
 const SPARE_MAX: Duration = Duration::from_secs(600);
-/// How long a last attempt waits for the running turns, which would be stuck with it.
-const CLEARING_MAX: Duration = Duration::from_secs(10);
 const SPARE_POLL: Duration = Duration::from_millis(250);
 
 /// Starts the messages of a hang one at a time, and only while the handler responds. If it hangs again, the one that
@@ -82,23 +80,18 @@ pub(super) async fn crashes_on_everything(services: &Services, ticket: TicketId)
 /// A message's last attempt. No other turn starts on this replica, and the handler may block for a whole step timeout.
 pub(super) struct Quarantine {
     services: Arc<Services>,
-    allowance: Option<Allowance>,
+    _allowance: Option<Allowance>,
 }
 
 impl Quarantine {
-    pub(super) async fn begin(services: &Arc<Services>) -> Self {
-        let mut quarantine = Self { services: services.clone(), allowance: None };
-        let (health, clock) = (&services.health, &services.clock);
-        health.is_quarantined.send_replace(true);
-        health.changed.notify_one();
-        let until = clock.now() + CLEARING_MAX;
-        // The turn loop always holds one permit.
-        while services.turns.available_permits() + 1 < TURNS_AT_ONCE_MAX && clock.now() < until {
-            clock.sleep_until(clock.now() + LINE_POLL).await;
+    pub(super) fn begin(services: &Arc<Services>) -> Self {
+        let handler = services.health.external.as_ref();
+        services.health.is_quarantined.send_replace(true);
+        services.health.changed.notify_one();
+        Self {
+            services: services.clone(),
+            _allowance: handler.map(|one| one.allow_silence(services.step_timeout)),
         }
-        quarantine.allowance =
-            health.external.as_ref().map(|one| one.allow_silence(services.step_timeout));
-        quarantine
     }
 
     pub(super) async fn ended(services: &Services) {

@@ -143,7 +143,7 @@ pub(crate) async fn work(
     kind: Kind,
 ) {
     let (services, began) = (runtime.services.clone(), runtime.clock.now());
-    let at_work = services.drain.handles(&message.chat.channel).into();
+    let _at_work = services.drain.handles(&message.chat.channel);
     let mut held = runtime.chats.hold(&message.chat, began).await;
     // The author's code sees a crash of its service as an attempt.
     let shown = attempt.saturating_add(rerun.as_ref().map_or(0, |rerun| rerun.crashes));
@@ -151,7 +151,7 @@ pub(crate) async fn work(
     let scope = Scope::new(services.clone(), turn, message, kind, journaled, shown, retried);
     let run = TurnRun { runtime, scope, attempt, is_first_run: attempt == 1 && rerun.is_none() };
     let retries = journaled.map(|_| rerun.map(|rerun| *rerun).unwrap_or_default());
-    let finisher = Finisher { run: &run, began, retries, places: permits.into(), at_work };
+    let finisher = Finisher { run: &run, began, retries, places: permits.into() };
     let turn = async {
         let mut batch = Batch::new(gathered);
         let end = dispatch(&run, &mut batch, &mut held).await;
@@ -165,8 +165,8 @@ pub(crate) async fn work(
         never = make_room_once_streaming(&run, &finisher), if shown > 1 => match never {},
     }
     // The turn ends before its permits and its isolation do.
-    let Finisher { retries, places, at_work, .. } = finisher;
-    drop((run, retries, places, at_work));
+    let Finisher { retries, places, .. } = finisher;
+    drop((run, retries, places));
     let now = services.clock.now();
     services.activity.handled(now, now - began);
 }

@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use reqwest::Url;
-use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -27,7 +26,6 @@ use crate::bot::{Bot, BotError};
 use crate::config::{HandlerSettings, HostPort, Layers, is_loopback, is_loopback_url};
 use crate::handler::HttpHandler;
 use crate::http::listen;
-use crate::machine::LEVEL_12;
 use crate::redact::redact;
 use crate::task;
 use process::{HandlerProcess, Mode};
@@ -223,19 +221,10 @@ impl Handler {
         Ok(stop.drop_guard())
     }
 
-    /// Runs a node's bot until `stop` is canceled.
-    ///
-    /// If the command does not listen, the bot starts anyway, so that it accepts messages and hands them to its peers.
-    /// Before protocol version 12, it would retain them, so it waits for the command.
+    /// Runs a node's bot until `stop` is canceled. The bot starts once the command listens, so that a node whose
+    /// handler cannot start leaves the chats to the other nodes.
     pub(crate) async fn run_bot(&self, bot: Bot, stop: CancellationToken) -> Result<(), BotError> {
-        let store = bot.store();
-        let level = || store.group_store().map(|store| store.group().command_level());
-        let may_start = async {
-            while timeout(FIRST_RESPONSE_TIMEOUT, self.has_listened.cancelled()).await.is_err()
-                && level() < Some(LEVEL_12)
-            {}
-        };
-        if stop.run_until_cancelled(may_start).await.is_none() {
+        if stop.run_until_cancelled(self.has_listened.cancelled()).await.is_none() {
             return Ok(());
         }
         let _manifest = self.follow_manifest();

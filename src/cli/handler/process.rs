@@ -41,7 +41,6 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// The number of exits, without a stable run in between, that make a crash loop.
 const LOOP_EXITS: u32 = 3;
-const CLOSED_PORT_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the command may take to listen before a hint is printed.
 const HINT_AFTER: Duration = Duration::from_secs(10);
@@ -314,16 +313,6 @@ impl Runner {
         let is_up = *mode == Mode::Up;
         let _allowance =
             is_up.then(|| http.allow_silence(HUNG_AFTER * 2_u32.pow(self.hangs.min(2))));
-        // A process can close its port and then fail to exit, for example because a thread is stuck.
-        let stays_closed = async {
-            let mut closed_for = Duration::ZERO;
-            while closed_for < HUNG_AFTER {
-                sleep(CLOSED_PORT_INTERVAL).await;
-                let is_open = http.is_in_use() || !refuses(&self.options.address).await;
-                closed_for =
-                    if is_open { Duration::ZERO } else { closed_for + CLOSED_PORT_INTERVAL };
-            }
-        };
         let stable = async {
             sleep(STABLE_AFTER).await;
             http.set_crash_looping(false);
@@ -332,7 +321,6 @@ impl Runner {
         tokio::select! {
             () = http.hung(), if *restart => {}
             () = http.watch(), if is_up && *restart => {}
-            () = stays_closed, if *restart => {}
             () = stable => {}
         }
     }
@@ -350,10 +338,6 @@ impl Runner {
             format!("the handler exited ({status})")
         })
     }
-}
-
-async fn refuses(address: &HostPort) -> bool {
-    timeout(CLOSED_PORT_INTERVAL, accepts(address)).await == Ok(false)
 }
 
 async fn accepts(address: &HostPort) -> bool {

@@ -87,7 +87,7 @@ impl HealthChecks {
         readiness.ready()?;
         let Some(own) = self.own.probed().await else { return Ok(()) };
         let fails = |part: &str| Err(format!("{part} fails; `status` shows the reason"));
-        if own.replica.handler.is_some() || own.replica.suspicion.is_some() {
+        if own.replica.handler.is_some() {
             return fails("the handler");
         }
         own.doubt().map_or(Ok(()), Err)?;

@@ -43,11 +43,9 @@ impl NodeHealth {
         handler.chain(providers).collect()
     }
 
-    /// Describes the problems that are not specific to this node.
+    /// Describes the outages of the author's services.
     pub(crate) fn outages(&self) -> impl Iterator<Item = String> {
-        let services = self.replica.services.iter();
-        let services = services.map(|(name, why)| format!("service {name} is down: {why}"));
-        services.chain(self.replica.suspicion.clone())
+        self.replica.services.iter().map(|(name, why)| format!("service {name} is down: {why}"))
     }
 
     /// Returns the reason that a node without faults cannot be relied on yet.
@@ -116,7 +114,7 @@ impl ClusterHealth {
         if own.replica.handler.is_some() || !(own.replica.providers.is_empty() || is_shared) {
             return Err(own.faults().join("; "));
         }
-        own.replica.suspicion.clone().or_else(|| own.doubt()).map_or(Ok(()), Err)
+        own.doubt().map_or(Ok(()), Err)
     }
 }
 

@@ -139,16 +139,3 @@ async fn ou3_evictions_are_counted() {
     assert_eq!(chats(&page["messages"]), ["x:d", "x:e"]);
     assert_eq!(page["evicted"]["count"], 3);
 }
-
-#[tokio::test(start_paused = true)]
-async fn ou4_a_bulk_retry_skips_a_blocked_chat() {
-    let rig = Rig::new(ScriptedProvider::new("x"));
-    let (bot, provider) =
-        rig.start(shop(&Arc::default()).access(botmesh::bot::Access::everybody())).await;
-    let ann = provider.user("ann");
-    ann.says("final").await;
-    rig.pass(1).await;
-    bot.handle().block(ann.chat()).await.unwrap();
-    let page = request(&rig, &bot, "/bot/dead/retry", json!({})).await;
-    assert_eq!(chats(&page["skipped"]), ["x:ann"], "{page}");
-}

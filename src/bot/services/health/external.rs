@@ -19,12 +19,6 @@ pub(crate) trait External: Send + Sync {
     /// Resolves when [`External::fault`] may have changed since this method last resolved.
     async fn changed(&self);
 
-    /// Returns a reason to expect that turns will fail, although none has yet.
-    fn doubt(&self) -> Option<String>;
-
-    /// Treats the process as hung, if this node can restart it.
-    fn restart(&self);
-
     /// Returns how often the process has been found hung.
     fn hangs(&self) -> u64;
 

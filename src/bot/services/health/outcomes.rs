@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::clock::BootInstant;
-use crate::types::{ChatKey, TicketId};
+use crate::types::TicketId;
 
 /// The number of crashes or rescued messages, without a success in between, that make a replica unreliable.
 const STRIKES: u32 = 3;
@@ -17,8 +17,6 @@ const VERDICT_LASTS: Duration = Duration::from_secs(30);
 const SAME_CRASH: Duration = Duration::from_millis(250);
 /// A later success elsewhere may only mean that an outage has ended.
 const RESCUE_WITHIN: Duration = Duration::from_secs(10);
-/// Longer than the pause between two attempts.
-const FAILURES_LAST: Duration = Duration::from_secs(60);
 const FOLLOWED_MAX: usize = 16;
 
 /// Returns the duration of a verdict that follows `earlier` ones.
@@ -40,9 +38,6 @@ struct Streak {
     verdicts: u32,
     verdict: Option<(BootInstant, &'static str)>,
     crashed_at: Option<BootInstant>,
-    /// Up to `STRIKES` chats in which a turn has failed, and the time of the latest failure.
-    failed: (BTreeSet<ChatKey>, Option<BootInstant>),
-    timed_out: BTreeSet<ChatKey>,
     /// Some of the messages that were in flight during a crash.
     in_crash: BTreeSet<TicketId>,
     /// The messages that failed here and moved to a peer: when, and whether they have left the journal.
@@ -63,26 +58,6 @@ impl Outcomes {
             self.streak.crashed_at = Some(now);
             self.strike("it keeps crashing while it handles messages", now);
         }
-    }
-
-    pub(crate) fn failed(&mut self, chat: &ChatKey, now: BootInstant) {
-        let (chats, latest) = &mut self.streak.failed;
-        chats.extend((chats.len() < STRIKES as usize).then(|| chat.clone()));
-        *latest = Some(now);
-    }
-
-    /// Returns `true` if the latest turns of several chats have all failed. The messages may be the cause.
-    pub(crate) fn only_fails(&self, now: BootInstant) -> bool {
-        let (chats, latest) = &self.streak.failed;
-        chats.len() == STRIKES as usize && latest.is_some_and(|at| now < at + FAILURES_LAST)
-    }
-
-    /// Records a step timeout. Returns `true`, and starts over, if several chats have had one.
-    pub(crate) fn timed_out(&mut self, chat: &ChatKey) -> bool {
-        self.streak.timed_out.insert(chat.clone());
-        let is_stuck = self.streak.timed_out.len() >= STRIKES as usize;
-        self.streak.timed_out.retain(|_| !is_stuck);
-        is_stuck
     }
 
     pub(crate) fn in_crash(&self) -> BTreeSet<TicketId> {
