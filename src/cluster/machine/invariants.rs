@@ -213,6 +213,8 @@ impl Machine {
                     assert_eq!(owner.prefix_id, chat.prefix);
                     assert!(next.is_some(), "{chat:?} has an owner but no unsent reply");
                 }
+                // A leader that is stepping down leaves its outboxes without an owner.
+                None if self.owning_lead(chat.prefix, &chat.chat).is_some() => {}
                 None if next.is_some() => {
                     let heir = self.pick_replica(chat.prefix, &chat.chat);
                     assert_eq!(heir, None, "{chat:?} has no owner although one is available");
